@@ -78,15 +78,18 @@ attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody
 bugs: .venv/.kernels  ## how soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted)
 	$(BIN)/python -m tests.attacks.bugs
 
-# Each seed that was valid leaves a file, so the next call goes on where the last one stopped.
+# Each valid run leaves a file, so the next call goes on where the last one stopped. `make -k -j 4` does four at a time.
 SEEDS ?= 50
-COORDINATOR := --workload register,set,append,watch,lease,lock,election,task-claim --time-limit 30 --jobs 2
-coordinator: $(foreach seed,$(shell seq $(SEEDS)),store/coordinator/$(seed).valid)  ## 50 seeds of every workload on the coordinator, with its faults (7 hours; it can be interrupted)
+WORKLOADS ?= register set append lock election task-claim watch lease membership txn-append txn-register bank keyspace
+NEMESIS ?= all
+SERIES := store/coordinator/$(or $(BACKEND),netns)-$(NEMESIS)
+coordinator: $(foreach seed,$(shell seq $(SEEDS)),$(WORKLOADS:%=$(SERIES)/$(seed)/%.valid))  ## 50 seeds of every workload on the coordinator, with all faults (6 hours without -j; it can be interrupted)
 
-store/coordinator/%.valid: | .venv/.kernels
-	$(BIN)/kingslayer campaign coordinator $(COORDINATOR) --seed $* \
-	--nemesis partition,pause,kill,clock,packets,power,process,disk --store store/coordinator
-	@touch $@
+$(SERIES)/%.valid: | .venv/.kernels
+	@mkdir -p $(@D)
+	$(BIN)/kingslayer run coordinator --nodes 5 --workload $(*F) --nemesis $(NEMESIS) --time-limit 30 --seed $(*D) \
+	--backend $(or $(BACKEND),netns) --store store/coordinator >$(@:.valid=.log) 2>&1 || { tail -n 20 $(@:.valid=.log); false; }
+	@mv $(@:.valid=.log) $@
 
 # The systems of the second campaign promise less than the workloads check. So anomalies are expected there, and do not fail.
 matrix: .venv/.kernels  ## every workload on every system, with and without faults, as tables (QUICK=1: shorter; BACKEND=netns)
