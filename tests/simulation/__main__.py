@@ -1,7 +1,7 @@
 """Simulates clusters of coordinators until one is wrong: python -m tests.simulation [seconds] [seed] [bug].
 
-Each seed stands for 20 short simulations of Raft, and for one run of each workload. To go on later, begin with the seed
-that was printed last. Without `seconds` it runs until it is interrupted.
+Each seed stands for 20 short simulations of Raft, and for one run of a workload; these take turns. To go on later,
+begin with the seed that was printed last. Without `seconds` it runs until it is interrupted.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ def find(seed: int, bug: str) -> str | None:
     """Return the first violation or anomaly of a seed, after what led to it; None if there is none."""
     if found := search(EVENTS, seed, bug):
         return found
+    workload = [*WORKLOADS][seed % len(WORKLOADS)]
     with tempfile.TemporaryDirectory() as folder:
-        for workload in WORKLOADS:
-            try:
-                summary, world = simulate(workload, seed, Path(folder), BUGS[bug] if bug else Bug("", Parts()))
-            except Violation as error:
-                return f"{error}\n{workload}"
-            if summary.anomalies:
-                return "\n".join([*world.trace, *(f"{workload}: {anomaly.summary}" for anomaly in summary.anomalies)])
+        try:
+            summary, world = simulate(workload, seed, Path(folder), BUGS[bug] if bug else Bug("", Parts()))
+        except Violation as error:
+            return f"{error}\n{workload}"
+    if summary.anomalies:
+        return "\n".join([*world.trace, *(f"{workload}: {anomaly.summary}" for anomaly in summary.anomalies)])
     return None
 
 
