@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from msgspec import UNSET
 
 from kingslayer.op import Op, freeze
-from kingslayer.verdict import Anomaly, Link, Verdict
+from kingslayer.verdict import Anomaly, Blame, Held, Link, Verdict
 
 MAX_REPORTED: Final = 10
 """A verdict reports so many anomalies. More would tell a reader nothing new."""
@@ -21,7 +21,8 @@ class Finding(NamedTuple):
     Attributes:
         kind, summary, key: as in kingslayer.verdict.Anomaly.
         events: the few events that prove it, in any order.
-        cycle: as in kingslayer.verdict.Anomaly.
+        cycle, holds: as in kingslayer.verdict.Anomaly.
+        wrong: the operation whose answer is wrong. None: the one that ended last.
     """
 
     kind: str
@@ -29,6 +30,8 @@ class Finding(NamedTuple):
     events: Sequence[Op]
     key: Any = None
     cycle: tuple[Link, ...] = ()
+    wrong: Evidence | None = None
+    holds: tuple[Held, ...] = ()
 
     @property
     def seen_ns(self) -> int:
@@ -102,4 +105,6 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         witness=witness,
         key=finding.key,
         cycle=finding.cycle or UNSET,
+        blame=Blame(finding.wrong.events[0].index) if finding.wrong else UNSET,
+        holds=finding.holds or UNSET,
     )

@@ -12,7 +12,7 @@ import msgspec
 
 from kingslayer.checkers.elections.terms import saw, two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.holds import ELECTIONS, CertainHold, Hold, certain_holds, holds, overlaps
+from kingslayer.checkers.leases.holds import ELECTIONS, CertainHold, Hold, both_held, certain_holds, holds, overlaps
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.words import seconds
 from kingslayer.history import History, Operation
@@ -142,7 +142,8 @@ def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operat
         if campaign is not None:
             why = f"the campaign of {sighting.leader} began only at {seconds(campaign.begin_ns)[0]}"
             events.append(campaign.invocation)
-        yield Finding("never a candidate", f"{saw(sighting)} at {seen}, but {why}", events, sighting.election)
+        summary = f"{saw(sighting)} at {seen}, but {why}"
+        yield Finding("never a candidate", summary, events, sighting.election, wrong=sighting)
 
 
 def _after_resigning(sightings: Sequence[Sighting], held: Sequence[Hold]) -> Iterator[Finding]:
@@ -164,7 +165,7 @@ def _at_once(led: Sequence[CertainHold]) -> Iterator[Finding]:
     for one, other in overlaps(led):
         elected = seconds(other.begin_ns, one.begin_ns, one.end_ns)[0]
         summary = f"{other.hold.who} was elected at {elected}, but {_led(one, other.begin_ns)}"
-        yield Finding("two leaders at once", summary, (*one.events, *other.events), one.hold.key)
+        yield both_held("two leaders at once", summary, one, other)
 
 
 def _lost_early(looks: Sequence[Operation], led: Sequence[CertainHold]) -> Iterator[Finding]:
@@ -183,7 +184,7 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[CertainHold]) -> Itera
                 f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
                 f"{_led(one, look.begin_ns, look.end_ns)}"
             )
-            yield Finding("lost early", summary, (*look.events, *one.events), one.hold.key)
+            yield Finding("lost early", summary, events_of(look, one), one.hold.key, wrong=look, holds=(one.held,))
 
 
 def _led(one: CertainHold, *others_ns: int) -> str:

@@ -10,12 +10,13 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
-from kingslayer.checkers.findings import events_of
+from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, Certain, Lifetime
 from kingslayer.checkers.words import show
 from kingslayer.history import History, Operation
 from kingslayer.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.op import Op, freeze
+from kingslayer.verdict import Held
 
 LOCKS: Final = ("acquire", "try_acquire", "extend", "is_held", "release", "freeze", "write")
 ELECTIONS: Final = (CAMPAIGN, RENEW, RESIGN, "freeze", "write")
@@ -212,11 +213,23 @@ class CertainHold(NamedTuple):
         """The events that prove it."""
         return events_of(self.hold.life.granted, *self.certain.proof)
 
+    @property
+    def held(self) -> Held:
+        """The same for an anomaly."""
+        what = "is the leader" if self.hold.candidate else "holds the lock"
+        return Held(self.hold.life.granted.invocation.index, what, self.begin_ns, self.end_ns)
+
 
 def certain_holds(found: Sequence[Hold]) -> list[CertainHold]:
     """Return the certain holds, in the order in which they begin. A grant that expired on its way has none."""
     certain = (CertainHold(hold.life.granted.end_ns, hold, hold.life.certain()) for hold in found)
     return sorted((each for each in certain if each.begin_ns < each.end_ns), key=lambda each: each.begin_ns)
+
+
+def both_held(kind: str, summary: str, one: CertainHold, other: CertainHold) -> Finding:
+    """Return the finding that `other` began during `one`."""
+    events = (*one.events, *other.events)
+    return Finding(kind, summary, events, one.hold.key, wrong=other.hold.life.granted, holds=(one.held, other.held))
 
 
 def overlaps(found: Sequence[CertainHold]) -> Iterator[tuple[CertainHold, CertainHold]]:

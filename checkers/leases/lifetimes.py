@@ -28,6 +28,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import NEVER_COMPLETES, History, Operation
 from kingslayer.op import STATUS
 from kingslayer.stalls import stalls
+from kingslayer.verdict import Held
 
 CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
@@ -191,11 +192,14 @@ def _lost(life: Lifetime, renewal: Operation, gone: Operation) -> Finding:
     summary = (
         f"the service said at {told} that {life.name} had ended, but it was {did} for {life.ttl} at {renewed} or later"
     )
+    begin_ns = min(renewal.end_ns, gone.begin_ns)
+    holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, life.exists_until_ns(renewal)),)
     seen = _seen_after(life, gone)
     if seen is None:
-        return Finding("lost early", f"{summary}, and nobody had ended it", events_of(renewal, gone), life.key)
+        summary += ", and nobody had ended it"
+        return Finding("lost early", summary, events_of(renewal, gone), life.key, wrong=gone, holds=holds)
     summary += f", and a request at {seconds(seen.begin_ns)[0]} found it again"
-    return Finding("denied", summary, events_of(renewal, gone, seen), life.key)
+    return Finding("denied", summary, events_of(renewal, gone, seen), life.key, wrong=gone, holds=holds)
 
 
 def _seen_after(life: Lifetime, end: Operation) -> Operation | None:

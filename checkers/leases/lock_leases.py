@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, Hold, holds
+from kingslayer.checkers.leases.holds import LOCKS, CertainHold, Hold, holds
 from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import History
@@ -105,4 +105,5 @@ def _early_grants(held: Sequence[Hold]) -> Iterator[Finding]:
             f"{hold.who} asked for lock {show(hold.key)} at {times[0]} and had got it by {times[1]}, but {other.who} "
             f"certainly held it from {times[2]} {certain.until(times[3])}"
         )
-        yield Finding("early grant", summary, events_of(other.life.granted, *certain.proof, granted), hold.key)
+        first = CertainHold(other.life.granted.end_ns, other, certain)
+        yield Finding("early grant", summary, events_of(first, granted), hold.key, wrong=granted, holds=(first.held,))

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import numpy as np
+from msgspec import UNSET
 
 from kingslayer.checkers.failed_writes import either_is_wrong, failed_write
 from kingslayer.checkers.findings import MAX_REPORTED
@@ -221,8 +222,9 @@ class Linearizable:
                 rows |= {failed.invoke, failed.ret}
                 summary = f"{summary}. {either_is_wrong(failed)}"
             witness = tuple(history.events[row].index for row in sorted(rows))
+            blame = found.blame or UNSET
             anomalies.append(
-                Anomaly(checker=self.name, kind=found.kind, summary=summary, witness=witness, key=item.key)
+                Anomaly(checker=self.name, kind=found.kind, summary=summary, witness=witness, key=item.key, blame=blame)
             )
         return anomalies
 

@@ -16,6 +16,7 @@ from kingslayer.checkers.models.register import step_register
 from kingslayer.checkers.words import no_order
 from kingslayer.history import NEVER_COMPLETES, History
 from kingslayer.op import Op
+from kingslayer.verdict import Blame
 
 GENERAL: Final = "not linearizable"
 _FEW: Final = 6  # updates that a proof leaves out and that are shown beside it
@@ -44,7 +45,8 @@ def explain(
     by_completion = [history.operation(item.row) for item in sorted(certain, key=lambda item: item.complete)]
     kind, wrong = _kind(history, witness, ops, model, budget)
     text = no_order(history, by_completion, None if wrong is None else history.operation(wrong.row))
-    return Explanation(kind, text, [item.invoke for item in omitted], is_list=True)
+    blame = None if wrong is None else Blame(history.events[wrong.invoke].index)
+    return Explanation(kind, text, [item.invoke for item in omitted], is_list=True, blame=blame)
 
 
 def _kind(

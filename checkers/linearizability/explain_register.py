@@ -23,6 +23,7 @@ from kingslayer.checkers.words import did, moments, no_order, show, values_of
 from kingslayer.excerpts import Excerpts
 from kingslayer.history import NEVER_COMPLETES, History
 from kingslayer.op import INITIAL, Op, thaw
+from kingslayer.verdict import Blame
 
 _MAX_NAMED: Final = 5  # of many equal reads
 
@@ -35,12 +36,14 @@ class Explanation(NamedTuple):
         summary: a sentence that is true of the witness.
         named: rows of the invocations of other operations that the sentence names. What became of them does not matter.
         is_list: whether the sentence only lists the operations.
+        blame: the wrong operation, if the kind says which one it is.
     """
 
     kind: str
     summary: str
     named: Sequence[int] = ()
     is_list: bool = False
+    blame: Blame | None = None
 
 
 def explain_register(
@@ -91,6 +94,11 @@ class _Case:
     def returned(self, item: Interval) -> Op:
         return self.history.events[item.complete]
 
+    def blame(self, item: Interval, expected: Any = UNSET, same: Sequence[int] = ()) -> Blame:
+        """Blame an operation, or the first of some that saw the same; `same` has the rows of their invocations."""
+        got, newest = ("" if value is UNSET else self.text(value) for value in (observed(item.op), expected))
+        return Blame(self.history.events[min([item.invoke, *same[:_MAX_NAMED]])].index, got, newest)
+
     def moments(self, *events: Op) -> list[str]:
         return moments(self.history, *events)
 
@@ -115,19 +123,20 @@ def _unwritten(case: _Case) -> Explanation | None:
     if value is UNSET or value == INITIAL_VALUE:
         return None
     writers = [at for at in case.writers(value)[:2].tolist() if case.ops.row[at] != seen.row]
+    blame = case.blame(seen)
     if not writers:
         (returned,) = case.moments(case.returned(seen))
         other = "other " if written(seen.op) == value else ""
         why = f"no {other}operation that writes {case.text(value)} succeeded or has an unknown outcome"
-        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}")
+        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}", blame=blame)
     first = case.ops[writers[0]]
     if first.invoke < seen.complete:  # a cas, which cannot have found its old value
         (returned,) = case.moments(case.returned(seen))
         why = f"nothing can have written {case.text(value)} before"
-        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}", [first.invoke])
+        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}", [first.invoke], blame=blame)
     returned, began = case.moments(case.returned(seen), case.began(first))
     why = f"the first operation that writes {case.text(value)}, by {case.process(first)}, came only later{began}"
-    return Explanation("future read", f"{case.did(seen)}{returned}, but {why}", [first.invoke])
+    return Explanation("future read", f"{case.did(seen)}{returned}, but {why}", [first.invoke], blame=blame)
 
 
 def _replaced_twice(case: _Case) -> Explanation | None:
@@ -149,7 +158,7 @@ def _replaced_twice(case: _Case) -> Explanation | None:
     one, other = case.moments(case.returned(first), case.returned(second))
     both = f"{case.did(first)}{one} and {case.did(second)}{other}"
     summary = f"{both}, but {case.text(value)} was {origin}: one of the two updates is lost"
-    return Explanation(LOST, summary, [item.invoke for item in writers])
+    return Explanation(LOST, summary, [item.invoke for item in writers], blame=case.blame(second))
 
 
 def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None:
@@ -165,17 +174,18 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
     if (before is not None and _left(before) != value) or blamed not in (None, after):
         return None
     kind, reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
-    sentence = _after(case, middle, after)
+    old, new = case.text(value), case.text(between)
     if reads:
-        why = f"No operation saw {case.text(between)}, and {len(reads)} later ones saw {case.text(value)}"
-        return Explanation(kind, f"{sentence}. {why}: the update is lost", reads[:_MAX_NAMED])
-    if before is None:
-        return Explanation(kind, f"{sentence}, and nothing can have written {case.text(value)} after that")
-    if written(middle.op) is UNSET:
-        return Explanation(
-            kind, f"{sentence}. Before that, {case.did(before)}, so {case.text(between)} is the newer value"
-        )
-    return Explanation(kind, f"{sentence}, which replaced {case.text(value)}")
+        why = f". No operation saw {new}, and {len(reads)} later ones saw {old}: the update is lost"
+    elif before is None:
+        why = f", and nothing can have written {old} after that"
+    elif written(middle.op) is UNSET:
+        why = f". Before that, {case.did(before)}, so {new} is the newer value"
+    else:
+        why = f", which replaced {old}"
+    return Explanation(
+        kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, between, reads)
+    )
 
 
 def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
@@ -207,7 +217,7 @@ def _fits_nowhere(case: _Case, blamed: Interval | None) -> Explanation | None:
     ops = [case.history.operation(item.row) for item in sorted(case.witness, key=lambda item: item.complete)]
     wrong = case.history.operation(after.row)
     named = [after.invoke] if wrong.row not in {op.row for op in ops} else seen[:_MAX_NAMED]
-    return Explanation(kind, no_order(case.history, ops, wrong), named, is_list=True)
+    return Explanation(kind, no_order(case.history, ops, wrong), named, is_list=True, blame=case.blame(after))
 
 
 def _left(item: Interval) -> Any:
@@ -280,4 +290,5 @@ def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
         return None
     kind, reads = _kind(case, after) if blamed else kind_of_old_value(case.history, middle, after)
     why = f"every operation that writes {case.text(value)} had finished before that"
-    return Explanation(kind, f"{_after(case, middle, after)}, and {why}", reads[:_MAX_NAMED])
+    sentence = f"{_after(case, middle, after)}, and {why}"
+    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, between, reads))

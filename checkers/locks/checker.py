@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, Hold, certain_holds, holds, overlaps
+from kingslayer.checkers.leases.holds import LOCKS, Hold, both_held, certain_holds, holds, overlaps
 from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import History
@@ -71,7 +71,7 @@ def _double_grants(held: Sequence[Hold]) -> Iterator[Finding]:
             f"{other.hold.who} was granted lock {show(one.hold.key)} at {granted}, but {one.hold.who} certainly held "
             f"it from {begin} {one.certain.until(end)}"
         )
-        yield Finding("double grant", summary, (*one.events, *other.events), one.hold.key)
+        yield both_held("double grant", summary, one, other)
 
 
 def _same_tokens(held: Sequence[Hold]) -> Iterator[Finding]:

@@ -101,7 +101,9 @@ def _removed_before_added(members: MemberHistory) -> Iterator[Finding]:
             summary = (
                 f"{call_of(history, leave.row)} removed a member that {call_of(history, join.row)} added only later"
             )
-            yield Finding("member never added", summary, proof(history, leave.row, join.row))
+            yield Finding(
+                "member never added", summary, proof(history, leave.row, join.row), wrong=history.operation(leave.row)
+            )
 
 
 def _running(members: MemberHistory) -> Iterator[Finding]:
@@ -118,4 +120,6 @@ def _running(members: MemberHistory) -> Iterator[Finding]:
                 f"{call_of(history, answer.row)} says that {show(answer.name)} is {answer.what}, but that member has "
                 f"no server: {call_of(history, join.row)} added only its name"
             )
-            yield Finding("never ran", summary, proof(history, join.row, answer.row))
+            yield Finding(
+                "never ran", summary, proof(history, join.row, answer.row), wrong=history.operation(answer.row)
+            )

@@ -163,7 +163,7 @@ def _finding(members: MemberHistory, view: View, found: Contradiction) -> Findin
     where = f" on {view.node}" if view.node else ""
     shown = ", ".join(name_of(members, each) for each in members.contents[view.shown])
     summary = f"{call_of(history, view.row)}{where} returned {shown or 'no member'}, but {why}{see}"
-    return Finding(kind, summary, proof(history, *others, view.row))
+    return Finding(kind, summary, proof(history, *others, view.row), wrong=history.operation(view.row))
 
 
 def _kind(found: Contradiction, name: str) -> tuple[str, str]:

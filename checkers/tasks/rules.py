@@ -163,10 +163,10 @@ def constraints_are_kept(log: TaskLog) -> Iterator[Finding]:
         if lacking and op.f != "offer":  # an offer does not say what the other worker can do
             named = ", ".join(sorted(lacking))
             summary = f"task {log.id} needs {named}, which {op.new_holder} does not have, but it was {op.granted}"
-            yield Finding("constraint broken", summary, events_of(*log.submits, op), log.id)
+            yield Finding("constraint broken", summary, events_of(*log.submits, op), log.id, wrong=op.operation)
         if op.new_holder in task.excluded:
             summary = f"task {log.id} excludes {op.new_holder}, but it was {op.granted}"
-            yield Finding("constraint broken", summary, events_of(*log.submits, op), log.id)
+            yield Finding("constraint broken", summary, events_of(*log.submits, op), log.id, wrong=op.operation)
     yield from _deadline(log, task)
 
 

@@ -113,7 +113,7 @@ class KnownChanges:
                 if known.name != name:
                     summary = f"{_delivered(watch, change, name)}, but that change is {wrote(known)}"
                     events = events_of(watch.operation, known.operation)
-                    self.findings.append(Finding("wrong value", summary, events, key))
+                    self.findings.append(Finding("wrong value", summary, events, key, wrong=watch.operation))
                 elif known.operation.invoke > watch.operation.ret:
                     self._never_made(watch, change, name, f"{wrote(known)} began only later")
                 continue

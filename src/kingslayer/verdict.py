@@ -23,6 +23,35 @@ class Link(msgspec.Struct, frozen=True):
     reason: str
 
 
+class Blame(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The operation whose answer contradicts the other operations of a witness.
+
+    Attributes:
+        event: index of its invocation.
+        got: what it saw, as text; empty if that is no single value.
+        expected: the newest value that the witness shows before it began, as text; empty if there is none.
+    """
+
+    event: int
+    got: str = ""
+    expected: str = ""
+
+
+class Held(msgspec.Struct, frozen=True):
+    """The time in which a client certainly held a lock, a lease or a leadership.
+
+    Attributes:
+        event: index of the invocation that got it or renewed it.
+        what: the words for it, such as "holds the lock".
+        begin_ns, end_ns: since the start of the run.
+    """
+
+    event: int
+    what: str
+    begin_ns: int
+    end_ns: int
+
+
 class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     """One broken promise.
 
@@ -34,6 +63,8 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         key: on which it happened, if it is about one key.
         file: that holds the events; only if several files were checked together.
         cycle: if the operations contradict each other in a circle, the steps of this circle.
+        blame: the wrong operation. Without it, that is the operation of the witness that ended last.
+        holds: who certainly held what, if the proof rests on that.
     """
 
     checker: str
@@ -43,6 +74,8 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     key: Any = None
     file: str | msgspec.UnsetType = msgspec.UNSET
     cycle: tuple[Link, ...] | msgspec.UnsetType = msgspec.UNSET
+    blame: Blame | msgspec.UnsetType = msgspec.UNSET
+    holds: tuple[Held, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
