@@ -11,7 +11,7 @@ CORES := $(shell nproc)
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup demo test long lint bench nemeses fuzz mutants attacks bugs coordinator matrix skews lock clean
+.PHONY: help setup demo test long browser docs pictures lint bench nemeses fuzz mutants attacks bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -46,13 +46,23 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 # Integration tests start clusters and measure time, so they run after the others. Those that fail (exit code 1) run again,
 # one at a time. Unit tests get no second chance.
 test: lint  ## lint, types and the whole test suite
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) --ignore tests/integration
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) --ignore tests/integration --ignore tests/pages/test_browser.py
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'not long' tests/integration || { test $$? -eq 1 && \
 	echo "Repeating the failed integration tests, one at a time. Each test listed as PASSED below is flaky:" && \
 	$(PYTEST) -rpfE --last-failed tests/integration; }
 
 long: .venv/.kernels  ## the integration tests that `make test` leaves out: more versions, and containers (10 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m long tests/integration
+
+browser: .venv/.kernels  ## click through every page in Chromium, which must be installed (QUICK=1: no million operations)
+	$(PYTEST) tests/pages/test_browser.py $(if $(QUICK),-m 'not long')
+
+docs: .venv/.stamp  ## build the documentation as a site in build/site; it needs no network
+	$(BIN)/zensical build --strict
+
+pictures: .venv/.kernels  ## write docs/anomalies and the pictures of pages in docs/images; it needs Chromium
+	$(BIN)/python -m tests.pages.anomalies
+	$(BIN)/python -m tests.pages.pictures
 
 lint: .venv/.kernels
 	$(BIN)/ruff check .

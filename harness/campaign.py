@@ -14,9 +14,11 @@ import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median_low
 from typing import Any, Final
+from urllib.parse import quote
 
 import msgspec
 from rich.console import Console
@@ -26,7 +28,11 @@ from rich.text import Text
 from kingslayer import workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
+from kingslayer.harness import session
 from kingslayer.harness.registry import find_system, split_system
+from kingslayer.harness.store import REPORT, RunFolder
+from kingslayer.reports.grid import Entry, grids
+from kingslayer.reports.pages import page
 from kingslayer.verdict import WORST_FIRST, Summary
 from kingslayer.visible import visible
 
@@ -42,9 +48,7 @@ class Outcome(msgspec.Struct, frozen=True):
     @property
     def combination(self) -> tuple[str, str, str]:
         """The system with its version, the workload, and the families of faults."""
-        config = self.config
-        system = f"{config.system}:{config.version}" if config.version else config.system
-        return system, config.workload, ",".join(config.nemesis) or "none"
+        return _combination(self.config)
 
     def line(self) -> str:
         """Return one line that says how the run ended."""
@@ -52,6 +56,11 @@ class Outcome(msgspec.Struct, frozen=True):
         what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
         why = summary.error or (summary.anomalies[0].summary if summary.anomalies else "")
         return f"{what}: {why}" if why else what
+
+
+def _combination(config: RunConfig) -> tuple[str, str, str]:
+    system = f"{config.system}:{config.version}" if config.version else config.system
+    return system, config.workload, ",".join(config.nemesis) or "none"
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,11 +108,26 @@ def plan(
     configs = []
     for text in systems:
         name, version = split_system(text)
-        names = chosen or workloads.fitting(find_system(name)(version, {}).facets)
+        names = chosen or session.workloads_for_bug(find_system(name)(version, {}), base.options.get("bug"))
         for workload, nemesis, number in itertools.product(names, nemeses, range(seeds)):
             given = {"system": name, "version": version, "workload": workload, "nemesis": nemesis}
             configs.append(msgspec.structs.replace(base, seed=base.seed + number, **given))
     return configs
+
+
+def check(configs: Sequence[RunConfig]) -> None:
+    """Check that each combination is possible, before the first run starts.
+
+    Raises:
+        UsageError: one is not.
+        ClusterError: no backend works.
+    """
+    for config in (each for each in configs if each.seed == configs[0].seed):
+        try:
+            session.check_run(config)
+        except UsageError as error:
+            what = f"no run was started, because {' '.join(_combination(config))} is not possible: {error.message}"
+            raise UsageError(what, error.hint) from error
 
 
 def execute(configs: Sequence[RunConfig], store: Path, jobs: int = 1) -> Generator[Outcome]:
@@ -209,6 +233,21 @@ def _row(system: str, workload: str, nemesis: str, group: Sequence[Outcome]) -> 
 
 def _counts(names: Sequence[str], key: Callable[[str], Any]) -> dict[str, int]:
     return {name: names.count(name) for name in sorted(set(names), key=key)}
+
+
+def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
+    """Write a page with the grid of a campaign into its store, and return the path. It links to the reports.
+
+    Raises:
+        ClusterError: it cannot be written.
+    """
+    entries = []
+    for outcome in outcomes:
+        verdict, folder = outcome.summary.verdict, outcome.summary.store
+        link = quote("/".join([*Path(folder).parts[-2:], REPORT])) if folder else ""
+        entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
+    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    return RunFolder(store).write(f"{name}.html", page("campaign.html", grids=grids(entries)))
 
 
 def worst(outcomes: Sequence[Outcome]) -> int:

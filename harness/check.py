@@ -25,7 +25,7 @@ from kingslayer.formats import detect
 from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
 from kingslayer.harness.judge import judge
-from kingslayer.harness.store import HISTORY, VERDICT, RunFolder
+from kingslayer.harness.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.op import GIVES, Op
 from kingslayer.protocols import Checker
@@ -210,7 +210,12 @@ def export(path: Path, to: str, output: Path | None, form: str, warn: Callable[[
 
 
 def report(path: Path, warn: Callable[[str], None]) -> Path:
-    """Write the HTML report of a run again, and return its path. If the run has no verdict, check it first.
+    """Write the HTML report of a run again, and return its path. It raises what `report_text` does."""
+    return RunFolder(path).write(REPORT, report_text(path, warn))
+
+
+def report_text(path: Path, warn: Callable[[str], None]) -> str:
+    """Return the HTML report of a run. If the run has no verdict, check it first.
 
     Raises:
         UsageError: the path is not the folder of a run.
@@ -223,9 +228,9 @@ def report(path: Path, warn: Callable[[str], None]) -> Path:
     if summary is None:
         warn(f"the run has no {VERDICT}, so its history is checked now")
         summary, history = check(path, "", None, warn)
-    from kingslayer.harness.runner import write_report  # a check must not wait for this import
+    from kingslayer.reports.html import render  # a check must not wait for this import
 
-    return write_report(folder, history, summary)
+    return render(folder.record(), history, summary, folder.logs())
 
 
 def write_report(path: Path, target: Path, history: History, summary: Summary, command: str) -> None:
@@ -240,11 +245,10 @@ def write_report(path: Path, target: Path, history: History, summary: Summary, c
     Raises:
         ClusterError: the new file cannot be written.
     """
-    from kingslayer.harness.runner import TAIL_BYTES  # a check must not wait for these imports
-    from kingslayer.reports.html import render
+    from kingslayer.reports.html import render  # a check must not wait for this import
 
     folder = RunFolder(path) if path.is_dir() else None
-    record, logs = (folder.record(), folder.logs(TAIL_BYTES)) if folder else (None, {})
+    record, logs = (folder.record(), folder.logs()) if folder else (None, {})
     RunFolder(target.parent).write(target.name, render(record, history, summary, logs, command))
 
 

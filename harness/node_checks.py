@@ -30,10 +30,9 @@ ROUNDS: Final = 3
 ROUND_S: Final = 0.5
 """Nodes are asked for digests up to ROUNDS times, ROUND_S apart, until all agree: a follower may lag behind."""
 
-LOG_BYTES: Final = 8 << 20
 LINES_MAX: Final = 20
 LINE_CHARS_MAX: Final = 500
-"""Limits for each node's log: bytes read, matching lines recorded, and characters of a line."""
+"""Limits for each node's log: matching lines recorded, and characters of a line."""
 
 Condition = Mapping[str, Sequence[str]]
 """The state of a node that faults change, by part (rules, mounts, limits, …): one text for each item."""
@@ -144,7 +143,7 @@ async def fetch_logs(
     for node in cluster.nodes.values():
         for log in system.logs:
             try:
-                data = await node.read(log, tail_bytes=LOG_BYTES)
+                data = await node.read(log, tail_bytes=files.LOG_BYTES)
                 folder.write(f"{files.NODES}/{node.name}/{Path(log).name}", data)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {node.name}: {error}")

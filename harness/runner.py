@@ -55,7 +55,6 @@ RECOVER_S: Final = BOUND_S + 1.0
 """How long nodes may take to serve again, besides the length of the longest fault. The checker needs BOUND_S."""
 FINAL_S: Final = 15.0
 CLIENT_PROCESSES: Final = 4
-TAIL_BYTES: Final = 16 << 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -360,6 +359,6 @@ def _message(error: Exception) -> str:
 
 def write_report(folder: RunFolder, history: History, summary: Summary) -> Path:
     """Write the HTML report of a run, and return its path."""
-    from kingslayer.reports.html import render  # jinja2 and plotly are heavy
+    from kingslayer.reports.html import render  # jinja2 is heavy
 
-    return folder.write(files.REPORT, render(folder.record(), history, summary, folder.logs(TAIL_BYTES)))
+    return folder.write(files.REPORT, render(folder.record(), history, summary, folder.logs()))

@@ -48,6 +48,17 @@ class Session:
     paths: tuple[Path, ...]
 
     @classmethod
+    def find(cls, config: RunConfig) -> Session:
+        """Find system and backend, and install nothing. It raises what `open` does."""
+        if config.nodes < 1:
+            raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
+        allow_open_files(config)
+        options = {"seed": config.seed} | config.options
+        system = _conforming(make_system(config.system, config.version, options), config.system)
+        backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)
+        return cls(system, backend, ())
+
+    @classmethod
     def open(cls, config: RunConfig, observer: Observer) -> Session:
         """Find system and backend, and install the system's files on this host.
 
@@ -57,12 +68,8 @@ class Session:
             UsageError: a name or an option is wrong.
             ClusterError: no backend works, the system cannot be installed, or too few files may be open.
         """
-        if config.nodes < 1:
-            raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
-        allow_open_files(config)
-        options = {"seed": config.seed} | config.options
-        system = _conforming(make_system(config.system, config.version, options), config.system)
-        backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)
+        found = cls.find(config)
+        system, backend = found.system, found.backend
         observer.phase(f"testing {system.name} {system.version}, backend {backend.describe()}")
         paths = run_loop(_install(system))
         if paths is None:
@@ -167,6 +174,44 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
             raise UsageError(what, f"choose another --workload: the facets of {system.name} are {known}")
 
 
+def workloads_for_bug(system: System, bug: object) -> list[str]:
+    """Return the workloads that can show a deliberate bug of a system. Most systems do not say, and then all can."""
+    facets = getattr(system, "bug_facets", {}).get(bug)
+    fitting = workloads.fitting(system.facets)
+    return [name for name in fitting if not facets or {*facets} & {*workloads.find(name)({}).facets}]
+
+
+def check_bug(config: RunConfig, system: System) -> None:
+    """Check that the workload uses the part of the system that has the chosen bug. Otherwise VALID would mislead.
+
+    Raises:
+        UsageError: it does not.
+    """
+    bug = config.options.get("bug")
+    if bug not in getattr(system, "bug_facets", ()) or config.facets:  # a variety may be built from other facets
+        return
+    if config.workload not in (able := workloads_for_bug(system, bug)):
+        raise UsageError(
+            f"the workload {config.workload} cannot show the bug {bug}", f"use --workload {' or '.join(able)}"
+        )
+
+
+def check_run(config: RunConfig) -> None:
+    """Check that a run is possible, as far as that is known without installing or starting anything.
+
+    Raises:
+        UsageError: it is not.
+        ClusterError: no backend works.
+    """
+    workload = workloads.find(config.workload)(config.options)
+    check_options(config, workload)
+    session = Session.find(config)
+    check_facets(config, workload, session.system)
+    check_bug(config, session.system)
+    schedule = plan_run(config, left_out(config, session.backend, session.system))
+    check_possible(schedule, config, session.backend, session.system)
+
+
 def run(config: RunConfig, store: Path, observer: Observer) -> Result:
     """Start a cluster, do one run on it, and remove the cluster.
 
@@ -184,6 +229,7 @@ def run(config: RunConfig, store: Path, observer: Observer) -> Result:
     session = Session.open(config, observer)
     schedule = session.plan(config, observer)
     check_facets(config, workload, session.system)
+    check_bug(config, session.system)
     config = session.fill(config)
 
     async def whole() -> Result:

@@ -18,7 +18,7 @@ from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.interrupt import alarms_end, all_end, may_block_s, stopped_by_signals
 from kingslayer.harness.registry import make_system
 from kingslayer.harness.runner import Observer, Result, Run
-from kingslayer.harness.session import Session, check_facets, check_options
+from kingslayer.harness.session import Session, check_bug, check_facets, check_options
 from kingslayer.harness.stop import Stop
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.protocols import Backend, Node, System
@@ -134,6 +134,7 @@ class StandingCluster:
         check_options(config, workload)
         self._check_parts(families_of(schedule))
         check_facets(config, workload, self.system)
+        check_bug(config, self.system)
         self._renew(config, config.options)
 
         async def whole() -> Result:

@@ -24,6 +24,9 @@ SCHEDULE: Final = "schedule.json"
 REPORT: Final = "report.html"
 NODES: Final = "nodes"
 
+LOG_BYTES: Final = 8 << 20
+"""A run keeps so much of the end of each log."""
+
 
 T = TypeVar("T")
 
@@ -91,6 +94,14 @@ class RunFolder:
         """Write a struct as indented JSON, and return the path."""
         return self.write(name, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
 
+    def open(self, name: str) -> BinaryIO:
+        """Open a file of the run for reading.
+
+        Raises:
+            OSError: it is missing, or no regular file.
+        """
+        return _opened(self.path / name)
+
     def record(self) -> RunRecord | None:
         """Return the content of run.json; None if there is no such file.
 
@@ -121,7 +132,7 @@ class RunFolder:
             raise HistoryError(f"{path}: {error.strerror}", "give the folder of a run, such as store/latest") from error
         return History.decode(data, path)
 
-    def logs(self, tail_bytes: int) -> dict[str, dict[str, str]]:
+    def logs(self, tail_bytes: int = LOG_BYTES) -> dict[str, dict[str, str]]:
         """Return the last `tail_bytes` of each log, by node and name of the log."""
         found: dict[str, dict[str, str]] = {}
         nodes = self.path / NODES
@@ -140,7 +151,7 @@ class RunFolder:
                 return msgspec.json.decode(file.read(), type=kind)
         except FileNotFoundError:
             return None
-        except (OSError, msgspec.DecodeError) as error:
+        except (OSError, ValueError, RecursionError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
             raise HistoryError(
                 f"cannot read {path}: {reason}", "if the file was edited, correct it; the history may be intact"
@@ -166,4 +177,4 @@ def _cannot_write(path: Path, error: OSError) -> ClusterError:
     return ClusterError(f"cannot write {path}: {error.strerror}", "free space there, or choose another --store")
 
 
-__all__ = ["HISTORY", "NODES", "REPORT", "RUN", "SCHEDULE", "VERDICT", "RunFolder"]
+__all__ = ["HISTORY", "LOG_BYTES", "NODES", "REPORT", "RUN", "SCHEDULE", "VERDICT", "RunFolder"]

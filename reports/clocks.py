@@ -80,7 +80,7 @@ def _number(params: Mapping[str, Any], name: str) -> float:
 def _told(history: History) -> Iterable[tuple[int, Mapping[str, Any]]]:
     """Yield the measured offsets with their times: after each injection, and before and after each heal."""
     began_ns: dict[Any, int] = {}  # by fault, since several may be active
-    for op in history.events:
+    for op in history.non_client_events:
         if op.process != NEMESIS or not isinstance(op.value, Mapping) or op.value.get("kind") != KIND:
             continue
         if op.type == "invoke":

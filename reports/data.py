@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,19 +12,15 @@ from kingslayer.config import RunConfig, RunRecord
 from kingslayer.exceptions import Raised, exceptions
 from kingslayer.history import FaultWindow, History
 from kingslayer.reports import text, words
+from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.clocks import Offsets, offsets
-from kingslayer.reports.cycle import Cycle, draw_cycle
-from kingslayer.reports.drawing import Drawing, draw
 from kingslayer.reports.faults import evidence_text, params_text
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.lanes import Lane, lanes
+from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
-from kingslayer.reports.witness import Events, Span
-from kingslayer.verdict import Anomaly, Summary
-
-Logs = Mapping[str, Mapping[str, str]]
-"""The last lines of the nodes' logs, by node and name of the log."""
+from kingslayer.verdict import Summary
 
 TINTS: Final = 6
 """Number of colours for kinds of faults. With more kinds, colours repeat."""
@@ -50,22 +46,6 @@ class Headline:
     sentence: str
     remarks: tuple[str, ...]
     tiles: tuple[tuple[str, str, str], ...]
-
-
-@dataclass(frozen=True, slots=True)
-class AnomalyView:
-    """An anomaly with its witness, as a table and as drawings. The page shows it at once if it is `open`."""
-
-    number: int
-    kind: str
-    checker: str
-    summary: str
-    key: str | None
-    spans: tuple[Span, ...]
-    drawing: Drawing | None
-    cycle: Cycle | None
-    during: str
-    open: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,14 +81,6 @@ class RunView:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeLogs:
-    """The last lines of a node's logs, by name of the log."""
-
-    node: str
-    logs: tuple[tuple[str, str], ...]
-
-
-@dataclass(frozen=True, slots=True)
 class ReportData:
     """The content of a report, in the order of the page. `clock` is that of the history."""
 
@@ -127,7 +99,7 @@ class ReportData:
     coverage: CoverageView
     exceptions: tuple[Raised, ...]
     run: RunView
-    logs: tuple[NodeLogs, ...]
+    logs: list[Line]
 
 
 def build(record: RunRecord | None, history: History, summary: Summary, logs: Logs, command: str = "") -> ReportData:
@@ -137,29 +109,23 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         record: of the run; None for a history file.
         history: that was checked.
         summary: the verdict.
-        logs: the last lines of the nodes' logs.
+        logs: of the nodes.
         command: that checks a history file again.
 
     Raises:
         HistoryError: an invocation or a completion in the history has no partner.
     """
     injected = faults_of(history)
-    kinds = dict.fromkeys((*_FAMILIAR, *(fault.kind for fault in injected)))
-    tints = {kind: at % TINTS for at, kind in enumerate(kinds)}
-    seen = {op.node for op in history.events if op.node}
+    tints = tints_of(injected)
+    seen = {op.node for op in (history.non_client_events if record else history.events) if op.node}
     nodes = list(dict.fromkeys([*(record.nodes if record else ()), *sorted(seen, key=lambda node: (len(node), node))]))
     plots = series(history)
-    events = Events(history)
-    first = text.first_of_each_kind(summary)
     return ReportData(
         title=record.name if record else history.source,
         subtitle=_subtitle(record, history),
         clock=history.clock,
         headline=_headline(summary, history, plots.duration_s if history.clock.unit else 0.0),
-        anomalies=tuple(
-            _anomaly(number, anomaly, events, injected, tints, history.clock, anomaly in first)
-            for number, anomaly in enumerate(summary.anomalies, 1)
-        ),
+        anomalies=views(summary.anomalies, history, injected, tints),
         series=plots,
         latency_caption=_latency_caption(plots),
         lanes=lanes(history, nodes, injected),
@@ -176,8 +142,14 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         ),
         exceptions=exceptions(history),
         run=_run(record, history, summary, command),
-        logs=tuple(_logs(node, tails) for node, tails in logs.items()),
+        logs=merge(logs, record.epoch_ns if record else 0, plots.duration_s),
     )
+
+
+def tints_of(faults: Iterable[FaultWindow]) -> dict[str, int]:
+    """Return the number of the colour of each kind of fault."""
+    kinds = dict.fromkeys((*_FAMILIAR, *(fault.kind for fault in faults)))
+    return {kind: at % TINTS for at, kind in enumerate(kinds)}
 
 
 def _subtitle(record: RunRecord | None, history: History) -> str:
@@ -231,30 +203,6 @@ def _latency_caption(plots: Series) -> str:
     return " ".join(parts)
 
 
-def _anomaly(
-    number: int,
-    anomaly: Anomaly,
-    events: Events,
-    faults: tuple[FaultWindow, ...],
-    tints: Mapping[str, int],
-    clock: Clock,
-    first: bool,
-) -> AnomalyView:
-    spans = events.spans(anomaly.witness)
-    return AnomalyView(
-        number=number,
-        kind=anomaly.kind,
-        checker=anomaly.checker,
-        summary=words.sentence(anomaly.summary),
-        key=None if anomaly.key is None else words.key_text(anomaly.key),
-        spans=spans,
-        drawing=draw(spans, faults, tints, clock),
-        cycle=draw_cycle(anomaly.cycle or (), spans),
-        during=text.during(spans, faults, clock),
-        open=first,
-    )
-
-
 def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, measured: bool) -> FaultView:
     evidence = evidence_text(fault)
     if not measured:
@@ -282,7 +230,7 @@ def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, me
 def _run(record: RunRecord | None, history: History, summary: Summary, command: str) -> RunView:
     if record is None:
         return RunView((("history", history.source),), (), (), command)
-    facts = [*_facts(record.config), ("started", record.started)]
+    facts = [*settings(record.config), ("started", record.started)]
     if summary.store:
         facts.append(("store", summary.store))
     return RunView(
@@ -293,13 +241,14 @@ def _run(record: RunRecord | None, history: History, summary: Summary, command: 
     )
 
 
-def _facts(config: RunConfig) -> tuple[tuple[str, str], ...]:
+def settings(config: RunConfig) -> tuple[tuple[str, str], ...]:
+    """Return the settings of a run as (name, value)."""
     options = ", ".join(f"{name} = {value}" for name, value in config.options.items())
     return (
         ("system", f"{config.system} {config.version}".strip()),
         ("backend", config.backend or "the first that works"),
         ("workload", config.workload),
-        *(("facet", f"{name} = {variety}") for name, variety in config.facets.items()),
+        *((f"facet {name}", variety) for name, variety in config.facets.items()),
         ("options", options or "none"),
         ("nemesis", ", ".join(config.nemesis) or "none"),
         ("seed", str(config.seed)),
@@ -310,7 +259,3 @@ def _facts(config: RunConfig) -> tuple[tuple[str, str], ...]:
         ("interval of faults", f"{config.interval_s:g} s on average" if config.nemesis else "—"),
         ("schedule", config.schedule or "planned from the seed"),
     )
-
-
-def _logs(node: str, tails: Mapping[str, str]) -> NodeLogs:
-    return NodeLogs(node, tuple((name, tail.rstrip()) for name, tail in tails.items()))

@@ -7,7 +7,8 @@ scale: time is stretched where labels need room, and long idle times are cut out
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,10 +16,34 @@ from kingslayer.clock import Clock
 from kingslayer.history import FaultWindow
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.witness import Span, latest
+from kingslayer.reports.witness import Moment, Span, active_faults
+from kingslayer.verdict import Held
 
 SPANS_MAX: Final = 40
-"""The drawing shows so many operations of a witness. Most have fewer than ten."""
+"""A report shows so many operations of a witness. Most have fewer than ten."""
+
+
+@dataclass(frozen=True, slots=True)
+class Marks:
+    """What a drawing points out: the guilty operation, a few words below it, and who held what."""
+
+    guilty: Span | None = None
+    note: str = ""
+    holds: Sequence[Held] = ()
+
+
+_UNMARKED: Final = Marks()
+
+
+@dataclass(frozen=True, slots=True)
+class Stripe:
+    """A time in which a client held something, below its row. If it `clashes`, that is the part which cannot be."""
+
+    x: float
+    y: float
+    width: float
+    label: str
+    clashes: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +58,15 @@ class Bar:
     fades: bool
     gave_up_x: float | None
     title: str
+    event: int
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One process."""
+    """One process, from the top of its bars to the line below them."""
 
     y: float
+    bottom: float
     process: str
     node: str
 
@@ -88,16 +115,18 @@ class Drawing:
     ticks: tuple[Tick, ...]
     cuts: tuple[Cut, ...]
     unit: str
-    note: str
+    stripes: tuple[Stripe, ...]
+    marks: Marks
 
 
 CHAR_PX: Final = 7.3  # width of a character at 12 px, rounded up for all browsers
 BAR_PX: Final = 26.0
 _ROW_PX: Final = 40.0
-_PLOT_PX: Final = 960.0
+_BELOW_PX: Final = 22.0  # for a stripe or a note below a row
+_PLOT_PX: Final = 520.0
 _STEP_PX: Final = 12.0  # smallest distance of two times
 _CUT_PX: Final = 44.0
-_PAD_PX: Final = 36.0
+_PAD_PX: Final = 24.0
 _FADE_PX: Final = 70.0
 _BAND_LABEL_PX: Final = 18.0
 _IDLE_SHARE: Final = 0.8  # idle time is cut if it is longer than this share of the busy time
@@ -105,27 +134,32 @@ _IDLE_SHARE: Final = 0.8  # idle time is cut if it is longer than this share of 
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """A piecewise linear map from time to pixels: `times` (ns) fall on `xs`."""
+    """A piecewise linear map from time to pixels: `moments` fall on `xs`."""
 
-    times: tuple[int, ...]
+    moments: tuple[Moment, ...]
     xs: tuple[float, ...]
     right: float
     cuts: tuple[Cut, ...]
 
-    def x(self, time_ns: int) -> float:
-        """Return the position of a time; times outside of the axis are at its edges."""
-        if time_ns < self.times[0]:
+    def x(self, moment: Moment) -> float:
+        """Return the position of a moment; those outside of the axis are at its edges."""
+        at = bisect_left(self.moments, moment)
+        if at == len(self.moments):
+            return self.right
+        if self.moments[at][0] == moment[0]:
+            return self.xs[at]
+        if not at:
             return 0.0
-        for at in range(len(self.times) - 1):
-            start, stop = self.times[at], self.times[at + 1]
-            if start <= time_ns <= stop:
-                share = (time_ns - start) / (stop - start)
-                return self.xs[at] + share * (self.xs[at + 1] - self.xs[at])
-        return self.right if time_ns > self.times[-1] else self.xs[-1]
+        (start_ns, _), (stop_ns, _) = self.moments[at - 1 : at + 1]
+        return self.xs[at - 1] + (moment[0] - start_ns) / (stop_ns - start_ns) * (self.xs[at] - self.xs[at - 1])
 
 
 def draw(
-    spans: Sequence[Span], faults: Sequence[FaultWindow], tints: Mapping[str, int], clock: Clock
+    spans: Sequence[Span],
+    faults: Sequence[FaultWindow],
+    tints: Mapping[str, int],
+    clock: Clock,
+    marks: Marks = _UNMARKED,
 ) -> Drawing | None:
     """Draw a witness, with one row for each process.
 
@@ -134,62 +168,84 @@ def draw(
         faults: all faults of the run.
         tints: number of the colour of each kind of fault.
         clock: of the history.
+        marks: what to point out.
 
     Returns:
         None if there is no operation.
     """
-    shown, left_out = latest(spans, SPANS_MAX), len(spans[SPANS_MAX:])
-    if not shown:
+    if not spans:
         return None
-    axis = _axis(shown)
-    names = list(dict.fromkeys((span.process, span.node) for span in shown))
-    left = 14.0 + CHAR_PX * max(len(process) + (len(node) + 3 if node else 0) for process, node in names)
-    bands, top = _bands(faults, axis, left, tints, clock)
-    ys = {name: top + 6 + _ROW_PX * at for at, name in enumerate(names)}
-    bottom = top + 6 + _ROW_PX * len(names)
+    axis = _axis(spans, marks.holds)
+    names = list(dict.fromkeys((span.process, span.node) for span in spans))
+    left = 14.0 + CHAR_PX * max(len(process) + (len(node) + 1 if node else 0) for process, node in names)
+    bands, top = _bands(active_faults(spans, faults), axis, left, tints, clock)
+    marked = {held.event for held in marks.holds} | ({marks.guilty.index} if marks.guilty and marks.note else set())
+    tall = {(span.process, span.node) for span in spans if span.index in marked}
+    rows, bottom = {}, top
+    for name in names:
+        y, bottom = bottom + 7, bottom + _ROW_PX + _BELOW_PX * (name in tall)
+        rows[name] = Row(y, bottom, *name)
+    ys = {span.index: rows[span.process, span.node].y for span in spans}
     return Drawing(
         width=left + axis.right,
-        height=bottom + 34,
+        height=bottom + 38,
         top=top,
         bottom=bottom,
         left=left,
-        rows=tuple(Row(ys[name], *name) for name in names),
-        bars=tuple(_bar(span, ys[span.process, span.node], axis, left, shown) for span in shown),
+        rows=tuple(rows.values()),
+        bars=tuple(_bar(span, ys[span.index], axis, left, spans) for span in spans),
         bands=bands,
         ticks=_ticks(axis, left, clock),
         cuts=tuple(Cut(cut.x + left, cut.text) for cut in axis.cuts if clock.unit),
         unit=clock.unit,
-        note=f"Earlier operations are only in the table: {left_out}." if left_out else "",
+        stripes=tuple(_stripes(marks, ys, axis, left)),
+        marks=marks,
     )
 
 
-def _axis(spans: Sequence[Span]) -> Axis:
-    """Give each interval between two times the width that labels need, and share the rest by duration."""
-    times = sorted({time for span in spans for time in (span.start_ns, span.end_ns) if time is not None})
-    pieces = list(itertools.pairwise(times))
-    busy = [any(span.start_ns <= a and (span.end_ns or a) >= b for span in spans) for a, b in pieces]
-    busy_ns = sum(b - a for (a, b), on in zip(pieces, busy, strict=True) if on)
-    is_cut = [not on and b - a > _IDLE_SHARE * busy_ns for (a, b), on in zip(pieces, busy, strict=True)]
+def _period(held: Held, moments: Sequence[Moment]) -> tuple[Moment, Moment]:
+    """Return the ends of a hold: after all events at the time of its beginning, before all at the time of its end."""
+    begin = max((each for each in moments if each[0] == held.begin_ns), default=(held.begin_ns, 0))
+    return begin, min((each for each in moments if each[0] == held.end_ns), default=(held.end_ns, 0))
+
+
+def _stripes(marks: Marks, ys: Mapping[int, float], axis: Axis, left: float) -> Iterator[Stripe]:
+    """Yield a stripe for each hold, and on it the part that overlaps another hold, or else the guilty operation."""
+    periods = [_period(held, axis.moments) for held in marks.holds]
+    if len(periods) == 1 and marks.guilty:
+        periods.append((marks.guilty.begins, marks.guilty.ends))
+    for held, period in zip(marks.holds, periods, strict=False):
+        if held.event in ys:
+            overlap = max(begin for begin, _ in periods), min(end for _, end in periods)
+            for (begin, end), label in ((period, held.what), (overlap, "")):
+                x = axis.x(begin)
+                yield Stripe(left + x, ys[held.event] + BAR_PX + 3, max(axis.x(end) - x, 3), label, not label)
+
+
+def _axis(spans: Sequence[Span], holds: Sequence[Held]) -> Axis:
+    """Give each interval between two moments the width that labels need, and share the rest by duration."""
+    ends = [each for span in spans for each in (span.begins, span.ends)]
+    moments = sorted({*ends, *(each for held in holds for each in _period(held, ends))})
+    pieces = list(itertools.pairwise(moments))
+    lengths_ns = [stop[0] - start[0] for start, stop in pieces]
+    busy = [any(span.begins <= start and span.ends >= stop for span in spans) for start, stop in pieces]
+    busy_ns = sum(itertools.compress(lengths_ns, busy))
+    is_cut = [not on and length > _IDLE_SHARE * busy_ns for length, on in zip(lengths_ns, busy, strict=True)]
     widths = [_CUT_PX if cut else _STEP_PX for cut in is_cut]
-    pad = _FADE_PX if any(span.outcome == "info" for span in spans) else _PAD_PX
-    widths.append(pad)
-    for span in sorted(spans, key=lambda span: (span.end_ns or span.start_ns) - span.start_ns):
-        first = times.index(span.start_ns)
-        last = (
-            len(widths) if span.outcome == "info" or span.end_ns is None else max(first + 1, times.index(span.end_ns))
-        )
-        _widen(widths, first, last, len(span.label) * CHAR_PX + 18)
+    widths.append(_FADE_PX if any(span.outcome == "info" for span in spans) else _PAD_PX)
+    for span in sorted(spans, key=lambda span: span.ends[0] - span.begins[0]):
+        last = len(widths) if span.outcome == "info" else moments.index(span.ends)
+        _widen(widths, moments.index(span.begins), last, len(span.label) * CHAR_PX + 18)
+    for held in holds:
+        first, last = map(moments.index, _period(held, ends))
+        _widen(widths, first, last, len(held.what) * CHAR_PX + 8)
     spare = max(0.0, _PLOT_PX - sum(widths))
-    scaled_ns = sum(b - a for (a, b), cut in zip(pieces, is_cut, strict=True) if not cut)
-    if not scaled_ns:
-        widths[-1] += spare
-    for at, ((a, b), cut) in enumerate(zip(pieces, is_cut, strict=True)):
-        widths[at] += 0.0 if cut else spare * (b - a) / scaled_ns
-    xs = [_PAD_PX]
-    for width in widths:
-        xs.append(xs[-1] + width)
-    cuts = [Cut(xs[at] + widths[at] / 2, words.duration(b - a)) for at, (a, b) in enumerate(pieces) if is_cut[at]]
-    return Axis(tuple(times), tuple(xs[:-1]), xs[-1], tuple(cuts))
+    shares = [0 if cut else length or 1 for length, cut in zip(lengths_ns, is_cut, strict=True)]
+    for at, share in enumerate(shares):
+        widths[at] += spare * share / sum(shares)
+    xs = [*itertools.accumulate(widths, initial=_PAD_PX)]
+    cuts = [Cut(xs[at] + widths[at] / 2, words.duration(length)) for at, length in enumerate(lengths_ns) if is_cut[at]]
+    return Axis(tuple(moments), tuple(xs[:-1]), xs[-1], tuple(cuts))
 
 
 def _widen(widths: list[float], first: int, last: int, need: float) -> None:
@@ -203,36 +259,33 @@ def _widen(widths: list[float], first: int, last: int, need: float) -> None:
 
 
 def _bar(span: Span, y: float, axis: Axis, left: float, spans: Sequence[Span]) -> Bar:
-    start = axis.x(span.start_ns)
+    start = axis.x(span.begins)
     fades = span.outcome == "info"
     if fades or span.end_ns is None:
-        later = [axis.x(other.start_ns) for other in spans if _follows(other, span)]
+        later = [axis.x(other.begins) for other in spans if _follows(other, span)]
         end = min(later, default=axis.right)
     else:
-        end = max(axis.x(span.end_ns), start + 4)
-    gave_up = left + axis.x(span.end_ns) if fades and span.end_ns is not None else None
+        end = axis.x(span.ends)
+    gave_up = left + axis.x(span.ends) if fades and span.end_ns is not None else None
     when = f" ({span.start} to {span.end})" if span.start else ""
     title = f"{span.process} {span.node}: {span.asked}, {span.outcome_text}{when}"
     title = f"{span.process}: {span.asked}" if span.is_initial else title
-    return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up, title)
+    return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up, title, span.index)
 
 
 def _follows(other: Span, span: Span) -> bool:
-    return (other.process, other.node) == (span.process, span.node) and other.start_ns > span.start_ns
+    return (other.process, other.node) == (span.process, span.node) and other.begins > span.begins
 
 
 def _bands(
     faults: Sequence[FaultWindow], axis: Axis, left: float, tints: Mapping[str, int], clock: Clock
 ) -> tuple[tuple[Band, ...], float]:
     """Return the faults that were active, with their names above the rows, and where the rows start."""
-    first_ns, last_ns = axis.times[0], axis.times[-1]
     bands: list[Band] = []
     line_ends: list[float] = []
     for fault in faults:
-        if fault.inject_ns > last_ns or (fault.end_ns is not None and fault.end_ns < first_ns):
-            continue
-        x = axis.x(fault.inject_ns)
-        end = axis.right if fault.end_ns is None else axis.x(fault.end_ns)
+        x = axis.x((fault.inject_ns, 0))
+        end = axis.right if fault.end_ns is None else axis.x((fault.end_ns, 0))
         label = words.cut(f"#{fault.fault} {fault_text(fault)}", 64)
         length = len(label) * CHAR_PX
         label_x = max(0.0, min(x + 4, axis.right - length))
@@ -247,10 +300,10 @@ def _bands(
 def _ticks(axis: Axis, left: float, clock: Clock) -> tuple[Tick, ...]:
     ticks: list[Tick] = []
     free_from = 0.0
-    for time, x in zip(clock.texts(*axis.times), axis.xs, strict=True):
+    for time, x in zip(clock.texts(*(time_ns for time_ns, _ in axis.moments)), axis.xs, strict=True):
         text = time.removesuffix(clock.unit).rstrip()
         half = len(text) * CHAR_PX / 2
-        fits = x - half >= free_from or not ticks
+        fits = (x - half >= free_from or not ticks) and x + half <= axis.right
         ticks.append(Tick(left + x, text if fits else ""))
         free_from = x + half + 8 if fits else free_from
     return tuple(ticks)

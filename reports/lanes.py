@@ -31,11 +31,10 @@ class Segment:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """One node: its segments, its new terms as (time in ns, term), and the faults that hit it."""
+    """One node: its segments, and the faults that hit it."""
 
     node: str
     segments: tuple[Segment, ...]
-    terms: tuple[tuple[int, int], ...]
     faults: tuple[FaultWindow, ...]
 
 
@@ -43,8 +42,8 @@ def lanes(history: History, nodes: Iterable[str], faults: Iterable[FaultWindow])
     """Return a lane for each of `nodes`, and for each other node that reported a status."""
     answers: dict[str, list[Op]] = {node: [] for node in nodes}
     asked: dict[str, Op] = {}
-    for op in history.events:
-        if op.f != STATUS or op.node is None or isinstance(op.process, int):
+    for op in history.non_client_events:
+        if op.f != STATUS or op.node is None:
             continue
         if op.type == "invoke":
             asked[op.node] = op
@@ -56,17 +55,14 @@ def lanes(history: History, nodes: Iterable[str], faults: Iterable[FaultWindow])
 
 def _lane(node: str, told: list[Op], faults: tuple[FaultWindow, ...]) -> Lane:
     segments: list[Segment] = []
-    terms: list[tuple[int, int]] = []
     for op, after in itertools.zip_longest(told, told[1:]):
         end_ns = op.time if after is None else min(after.time, op.time + _HOLDS_NS)
         seen = _segment(op, end_ns)
-        if seen.term is not None and (not terms or terms[-1][1] != seen.term):
-            terms.append((seen.start_ns, seen.term))
         if segments and _same(segments[-1], seen):
             segments[-1] = _segment_until(segments[-1], end_ns)
         else:
             segments.append(seen)
-    return Lane(node, tuple(segments), tuple(terms), faults)
+    return Lane(node, tuple(segments), faults)
 
 
 def _segment(op: Op, end_ns: int) -> Segment:

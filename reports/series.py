@@ -14,7 +14,7 @@ from kingslayer.op import INITIAL
 OUTCOMES: Final = ("ok", "fail", "info")
 """In the order of the codes OK, FAIL and INFO in kingslayer.columns."""
 
-POINTS_MAX: Final = 6_000
+POINTS_MAX: Final = 4_000
 _BINS_MAX: Final = 150
 _WIDTHS_S: Final = (0.01, 0.02, 0.05, 0.1, 0.2, 0.25, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800, 3600)
 _IN_BIN_MIN: Final = 5  # a quantile of fewer latencies is noise

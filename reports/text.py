@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from kingslayer.clock import Clock
@@ -13,8 +13,8 @@ from kingslayer.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.foreign_faults import faults_of
-from kingslayer.reports.witness import Events, Span, latest
-from kingslayer.verdict import Anomaly, Summary
+from kingslayer.reports.witness import Events, Span, active_faults, latest
+from kingslayer.verdict import Anomaly, Coverage, Summary
 
 COVERAGE: Final = {
     "verified": "verified",
@@ -29,30 +29,37 @@ COVERAGE: Final = {
 
 KINDS_MAX: Final = 5
 _SPANS_MAX: Final = 40
-_COLUMNS: Final = 100
+COLUMNS: Final = 100
 _CELL_CHARS: Final = 70
 
 
-def explain(summary: Summary, history: History) -> list[str]:
+def explain(summary: Summary, history: History, columns: int = COLUMNS, most: int = KINDS_MAX) -> list[str]:
     """Return the verdict for a terminal: the result, one anomaly of each kind with its witness, and the faults.
 
     Args:
         summary: the verdict.
         history: what was checked.
+        columns: width of the window.
+        most: how many anomalies are shown.
 
     Returns:
         Lines of plain text, without colours. The first one is the verdict in a few words.
     """
-    lines = [words.cut(f"{summary.verdict.upper()}: {headline(summary)}", _COLUMNS)]
-    lines += textwrap.wrap(sentence(summary, history), _COLUMNS)
-    notes = _bullets(remarks(summary))
+    lines = [words.cut(f"{summary.verdict.upper()}: {headline(summary)}", columns)]
+    lines += textwrap.wrap(sentence(summary, history), columns)
+    notes = [line for each in remarks(summary) for line in textwrap.wrap(f"- {each}", columns, subsequent_indent="  ")]
     decided = summary.verdict in ("valid", "invalid")
     lines += [] if decided else notes
-    lines += _anomalies(summary, history)
+    lines += _anomalies(summary, history, columns, most)
     if found := faults(summary, history):
-        lines += ["", *textwrap.wrap(found, _COLUMNS), *coverage_table(summary)]
+        lines += ["", *textwrap.wrap(found, columns), *coverage_table(summary, columns)]
     lines += ["", "Notes:", *notes] if decided and notes else []
     return [words.one_line(line) for line in lines]
+
+
+def name_of(anomaly: Anomaly) -> str:
+    """Return the kind and the key of an anomaly: "stale read on key k6"."""
+    return anomaly.kind if anomaly.key is None else f"{anomaly.kind} on key {words.key_text(anomaly.key)}"
 
 
 def headline(summary: Summary) -> str:
@@ -116,16 +123,23 @@ def _recovered(history: History) -> str:
     return " Afterwards every node was in its original condition." if found == {"ok"} else ""
 
 
-def coverage_table(summary: Summary) -> list[str]:
+def coverage_table(summary: Summary, columns: int = COLUMNS) -> list[str]:
     """Return a table of the states of the cluster that each kind of fault met. Empty if nodes report no status."""
     if not summary.coverage:
         return []
     width = max(len(words.cut(row.kind)) for row in summary.coverage)
     lines = [f"  {'':{width}}  {'  '.join(COVERAGE.values())}"]
+    if len(lines[0]) > columns:
+        return [line for row in summary.coverage for line in _indented(_coverage_sentence(row), columns)]
     for row in summary.coverage:
         counts = (f"{getattr(row, name) or '-':>{len(title)}}" for name, title in COVERAGE.items())
         lines.append(f"  {words.cut(row.kind):{width}}  {'  '.join(counts)}")
     return lines
+
+
+def _coverage_sentence(row: Coverage) -> str:
+    counts = (f"{getattr(row, name)} {title}" for name, title in COVERAGE.items() if getattr(row, name))
+    return f"{words.cut(row.kind)}: {', '.join(counts) or 'none verified'}"
 
 
 def during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -> str:
@@ -133,52 +147,36 @@ def during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -
     spans = [span for span in spans if not span.is_initial]
     if not spans or not faults:
         return ""
-    first_ns = min(span.start_ns for span in spans)
-    last_ns = max(span.end_ns or span.start_ns for span in spans)
     active = [
         f"#{fault.fault} {fault_text(fault)}{words.period(clock, fault.inject_ns, fault.end_ns)}"
-        for fault in faults
-        if fault.inject_ns <= last_ns and (fault.end_ns is None or fault.end_ns >= first_ns)
+        for fault in active_faults(spans, faults)
     ]
     if not active:
         return "No fault was active."
     return f"Active {'fault' if len(active) == 1 else 'faults'}: {'; '.join(active)}."
 
 
-def _bullets(remarks: Iterable[str]) -> list[str]:
-    wrapped = (textwrap.wrap(f"- {remark}", _COLUMNS, subsequent_indent="  ") for remark in remarks)
-    return [line for lines in wrapped for line in lines]
-
-
-def first_of_each_kind(summary: Summary) -> list[Anomaly]:
-    """Return the anomalies that a reader should see first: one of each kind, at most KINDS_MAX."""
+def _anomalies(summary: Summary, history: History, columns: int, most: int) -> list[str]:
     first = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
-    return [anomaly for anomaly in summary.anomalies if first[anomaly.kind] is anomaly][:KINDS_MAX]
-
-
-def _anomalies(summary: Summary, history: History) -> list[str]:
-    if not summary.anomalies:
-        return []
-    events, shown, injected = Events(history), first_of_each_kind(summary), faults_of(history)
-    lines = [line for anomaly in shown for line in ("", *_anomaly(anomaly, events, injected, history.clock))]
+    shown = [anomaly for anomaly in summary.anomalies if first[anomaly.kind] is anomaly][:most]
+    lines = [line for anomaly in shown for line in ("", *_anomaly(anomaly, history, columns))]
     if len(shown) < len(summary.anomalies):
         lines += ["", f"The report shows {len(summary.anomalies)} anomalies."]
     return lines
 
 
-def _anomaly(anomaly: Anomaly, events: Events, faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
-    key = "" if anomaly.key is None else f" on key {words.key_text(anomaly.key)}"
-    spans = events.spans(anomaly.witness)
-    lines = [f"{anomaly.kind}{key}"]
-    lines += _indented(words.sentence(anomaly.summary))
-    lines += [f"    {line}" for line in _table(latest(spans, _SPANS_MAX), timed=bool(clock.unit))]
+def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
+    spans = Events(history).spans(anomaly.witness)
+    lines = [name_of(anomaly), *_indented(words.sentence(anomaly.summary), columns)]
+    for row in _table(latest(spans, _SPANS_MAX), timed=bool(history.clock.unit)):
+        lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
-    return lines + _indented(during(spans, faults, clock))
+    return lines + _indented(during(spans, faults_of(history), history.clock), columns)
 
 
-def _indented(text: str) -> list[str]:
-    return textwrap.wrap(text, _COLUMNS, initial_indent="  ", subsequent_indent="  ")
+def _indented(text: str, columns: int) -> list[str]:
+    return textwrap.wrap(text, columns, initial_indent="  ", subsequent_indent="  ")
 
 
 def _table(spans: Sequence[Span], *, timed: bool) -> list[str]:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Final
 
 from msgspec import UNSET, structs
 
 from kingslayer.excerpts import Excerpts
-from kingslayer.history import History
+from kingslayer.history import FaultWindow, History
 from kingslayer.op import INITIAL, NEMESIS, Op
-from kingslayer.reports import words
+from kingslayer.reports import phrases, words
+
+Moment = tuple[int, float]
+"""The time of an event in ns, and its place in the history. The place orders events that have the same time."""
 
 _LABEL_CHARS: Final = 34
 _LABEL_VALUE_CHARS: Final = 24
@@ -25,25 +29,32 @@ class Span:
         index: of the invocation; of the completion, if the history lacks the invocation. Negative for an initial value.
         complete_index: of the completion, if there is one.
         start_ns, end_ns: times of invocation and completion, since the start of the run.
+        begins, ends: the same as moments. Without a completion, it ends right after it begins.
         start, end: the same as text; empty for an initial value, and in a history without times.
         process, node: who did the operation, and on which node.
+        key: on which it was; empty if it has none.
         label: the operation in short, such as `cas 4→9 failed, saw 7`.
         asked, outcome_text: what was asked, and how it ended, in full.
         outcome: ok, fail or info.
+        did: the same as a part of a sentence, such as "process 3 (on n1) wrote 4".
     """
 
     index: int
     complete_index: int | None
     start_ns: int
     end_ns: int | None
+    begins: Moment
+    ends: Moment
     start: str
     end: str
     process: str
     node: str
+    key: str
     label: str
     asked: str
     outcome: str
     outcome_text: str
+    did: str
 
     @property
     def is_initial(self) -> bool:
@@ -62,27 +73,32 @@ class Events:
     """Finds events by their index, and the other event of the same operation."""
 
     def __init__(self, history: History) -> None:
-        events = history.events
-        self._events = events
+        self._events = history.events
         self._clock = history.clock
-        # Usually an event's index is its place in the history.
-        whole = all(op.index == at for at, op in enumerate(events))
-        self._rows = None if whole else {op.index: at for at, op in enumerate(events)}
+
+    @cached_property
+    def _rows(self) -> dict[int, int]:
+        return {op.index: at for at, op in enumerate(self._events)}
+
+    def _row(self, index: int) -> int:
+        """Return the place of an event in the history, or -1. Usually it is its index."""
+        is_there = 0 <= index < len(self._events) and self._events[index].index == index
+        return index if is_there else self._rows.get(index, -1)
 
     def spans(self, witness: Iterable[int]) -> tuple[Span, ...]:
         """Return the operations of the events in a witness, in the order of their starts."""
         calls: dict[int, tuple[Op, Op | None]] = {}
         for index in witness:
-            row = index if self._rows is None else self._rows.get(index, -1)
-            if 0 <= row < len(self._events):
+            row = self._row(index)
+            if row >= 0:
                 call = self._call(row)
                 calls[call[0].index] = call
         values = (value for call in calls.values() for op in call if op for value in (op.value, op.observed))
         beside = Excerpts(words.full_text(value) for value in values if value not in (None, UNSET))
         times = {op.time for call in calls.values() for op in call if op and op.process != INITIAL}
         texts = dict(zip(times, self._clock.texts(*times), strict=True))
-        found = (_span(*call, beside, texts) for call in calls.values())
-        return tuple(sorted(found, key=lambda span: (span.start_ns, span.index)))
+        found = (_span(*call, beside, texts, self._row) for call in calls.values())
+        return tuple(sorted(found, key=lambda span: span.begins))
 
     def _call(self, row: int) -> tuple[Op, Op | None]:
         """Return the invocation and the completion of the operation that an event belongs to."""
@@ -103,15 +119,18 @@ class Events:
         return None
 
 
-def _span(invoke: Op, complete: Op | None, beside: Excerpts, times: Mapping[int, str]) -> Span:
+def _span(
+    invoke: Op, complete: Op | None, beside: Excerpts, times: Mapping[int, str], row: Callable[[int], int]
+) -> Span:
     """Return an operation in words.
 
     Args:
         invoke, complete: its events.
         beside: the values of all operations of the witness.
         times: the text of each time.
+        row: returns the place of an event in the history, from its index.
     """
-    initial = invoke.process == INITIAL
+    initial, last = invoke.process == INITIAL, complete or invoke
 
     def show(value: Any) -> str:
         return words.value_text(value, beside)
@@ -124,17 +143,34 @@ def _span(invoke: Op, complete: Op | None, beside: Excerpts, times: Mapping[int,
         complete_index=complete.index if complete else None,
         start_ns=invoke.time,
         end_ns=complete.time if complete else None,
+        begins=(invoke.time, row(invoke.index)),
+        ends=(last.time, row(last.index) + 0.5),
         start="" if initial else times[invoke.time],
         end="" if initial else times[complete.time] if complete else "—",
         process=words.process_text(invoke.process),
         node=words.cut(invoke.node or ""),
+        key="" if invoke.key is None else words.key_text(invoke.key),
         label=words.cut(
-            show_short(invoke.value) if initial else words.op_text(invoke, complete, show_short), _LABEL_CHARS
+            show_short(invoke.value) if initial else phrases.label(invoke, complete, show_short), _LABEL_CHARS
         ),
         asked=show(invoke.value) if initial else words.asked_text(invoke, show),
         outcome=complete.type if complete else "info",
         outcome_text="" if initial else words.outcome_text(invoke, complete, show),
+        did=words.cut(f"{_subject(invoke)} {phrases.did(invoke, complete, show)}", 400),
     )
+
+
+def _subject(op: Op) -> str:
+    node = words.cut(op.node or "")
+    if isinstance(op.process, int):
+        return f"process {op.process} (through {node})" if node else f"process {op.process}"
+    return f"node {node}" if node else "the harness"
+
+
+def active_faults(spans: Sequence[Span], faults: Iterable[FaultWindow]) -> list[FaultWindow]:
+    """Return the faults that were active between the first and the last event of some operations."""
+    first_ns, last_ns = min(span.begins[0] for span in spans), max(span.ends[0] for span in spans)
+    return [each for each in faults if each.inject_ns <= last_ns and (each.end_ns is None or each.end_ns >= first_ns)]
 
 
 def latest(spans: Sequence[Span], most: int) -> Sequence[Span]:

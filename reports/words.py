@@ -22,7 +22,7 @@ Show = Callable[[Any], str]
 
 def cut(text: str, chars_max: int = _TEXT_CHARS_MAX) -> str:
     """Return `text` on one line of at most `chars_max` characters, with … at the end if it is cut."""
-    text = one_line(text)
+    text = one_line(text[: chars_max + 1])
     return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
 
 
@@ -76,6 +76,14 @@ def duration(length_ns: int) -> str:
             digits = 1 if length_ns < 100 * unit_ns else 0
             return f"{length_ns / unit_ns:.{digits}f} {unit}"
     return f"{length_ns} ns"
+
+
+def age(seconds: float) -> str:
+    """Return how long ago something was: `3 min ago`."""
+    for unit, size_s in (("d", 86_400), ("h", 3600), ("min", 60)):
+        if seconds >= size_s:
+            return f"{seconds // size_s:.0f} {unit} ago"
+    return "just now"
 
 
 def offset(offset_ms: float) -> str:

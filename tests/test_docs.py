@@ -43,7 +43,8 @@ from kingslayer.team import commands as team_commands
 from tests.source import ROOT, product_files
 
 NODES = ["n1", "n2", "n3"]
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
+"""Without those that a program writes: tests/pages/test_anomaly_pages.py checks them."""
 PLACEHOLDER = re.compile(r"[A-Z]{1,}…?|.*…")
 
 KINDS: tuple[EventType, ...] = ("invoke", "ok")
@@ -125,11 +126,12 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(session, "run", accept)
     monkeypatch.setattr(trial, "try_system", stop)
     monkeypatch.setattr(campaign, "execute", stop)
+    monkeypatch.setattr(campaign, "check", stop)
     monkeypatch.setattr(actions, "on_team", stop)
     monkeypatch.setattr(actions, "serve", stop)
     monkeypatch.setattr(team_commands, "require", lambda _: None)
     monkeypatch.setattr(guard, "install", stop)
-    for name in ("check", "export", "report", "clean"):
+    for name in ("check", "export", "report", "clean", "serve"):
         monkeypatch.setattr(cli.commands[name], "callback", stop)
     for words in commands(page, "kingslayer"):
         if len(words) == 1 or any(map(PLACEHOLDER.fullmatch, words)):

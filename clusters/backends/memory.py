@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
+import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -127,7 +129,7 @@ class MemoryNode:
             raise ClusterError(f"{self.name}: its server is {self._state} already", "kill it before you start it")
         self.starts += 1
         self._log = log
-        self.log(f"start {self.starts}: {' '.join(argv)}")
+        self.note(f"start {self.starts}: {' '.join(argv)}")
         if (found := program_of(argv)) is not None:
             loop = asyncio.get_running_loop()
             assert isinstance(loop, SimulatedLoop), "the backend makes the event loop"
@@ -179,6 +181,10 @@ class MemoryNode:
     def log(self, line: str) -> None:
         """Append a line to the server's log."""
         self._files[self._log] = self._files.get(self._log, b"") + line.encode() + b"\n"
+
+    def note(self, text: str) -> None:
+        """Append a line with the time of day to the server's log."""
+        self.log(f"{datetime.fromtimestamp(time.time()).isoformat(' ', 'milliseconds')} {text}")
 
     def linked(self, other: MemoryNode) -> bool:
         """Return whether a request from one of the two nodes to the other is answered: both directions are open."""

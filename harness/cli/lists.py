@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import textwrap
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -9,6 +11,7 @@ import click
 from msgspec import inspect
 
 from kingslayer.harness.cli import output
+from kingslayer.terminal import columns
 
 _KINDS = {
     inspect.FloatType: "number",
@@ -19,15 +22,33 @@ _KINDS = {
 
 
 @click.command("systems")
-def systems() -> None:
-    """List the systems that can be tested."""
+@click.argument("chosen", metavar="[SYSTEM]", required=False)
+def systems(chosen: str | None) -> None:
+    """List the systems that can be tested, or one SYSTEM with the bugs that it can switch on."""
     from kingslayer.clusters.systems import SYSTEMS
-    from kingslayer.harness.registry import find_system
+    from kingslayer.harness.registry import make_system, split_system
 
-    for name in SYSTEMS:
-        system = find_system(name)("", {})
+    for name in [chosen] if chosen else SYSTEMS:
+        system = make_system(*split_system(name), {})
         reads = getattr(system, "options", {}).get("reads", ())
-        _print(name, system.summary, {"versions": system.versions, "facets": system.facets, "reads": reads})
+        traits = {"versions": getattr(system, "versions", ()), "facets": system.facets, "reads": reads}
+        _print(system.name, getattr(system, "summary", ""), traits)
+        if chosen:
+            _print_bugs(system)
+
+
+def _print_bugs(system: Any) -> None:
+    from kingslayer.harness.session import workloads_for_bug
+
+    bugs: dict[str, dict[str, str]] = {}
+    for bug, summary in getattr(system, "bugs", {}).items():
+        able = workloads_for_bug(system, bug)
+        title = "any workload" if able == workloads_for_bug(system, None) else f"--workload {' or '.join(able)}"
+        bugs.setdefault(title, {})[bug] = summary
+    for title, summaries in bugs.items():
+        output.lines(["", *textwrap.wrap(f"--option bug=NAME, with {title}:", columns())])
+        for bug, summary in summaries.items():
+            output.lines(textwrap.wrap(f"  {bug:29}{summary}", columns(), subsequent_indent=" " * 31))
 
 
 @click.command("workloads")
@@ -53,7 +74,8 @@ def nemeses() -> None:
 
 def _print(name: str, summary: str, traits: Mapping[str, Collection[str]]) -> None:
     """Print a name with its summary, and below it the traits that it has."""
-    output.lines([f"{name:14}{summary}", *(f"{'':14}{key}: {', '.join(it)}" for key, it in traits.items() if it)])
+    texts = [f"{name:14}{summary}", *(f"{'':14}{key}: {', '.join(it)}" for key, it in traits.items() if it)]
+    output.lines(output.wrapped(text, sys.stdout, 16) for text in texts)
 
 
 def parameters_of(params: type) -> dict[str, str]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kingslayer.harness.cli import check, lists, output, run, trial
+from kingslayer.harness.cli import check, lists, new, output, run, serve, trial
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
 
@@ -45,8 +45,8 @@ def cli() -> None:
 
 
 for command in (
-    run.run, trial.trial, run.campaign, check.check, check.report, check.export,
-    lists.systems, lists.workloads, lists.nemeses, run.clean, team,
+    run.run, trial.trial, run.campaign, check.check, check.report, serve.serve, check.export,
+    lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
 ):  # fmt: skip
     cli.add_command(command)
 
@@ -92,7 +92,7 @@ def _run() -> int:
 
 
 def _fail(error: HarnessError) -> int:
-    say(f"error: {error}", fg="red", err=True)
+    say(output.wrapped(f"error: {error}", sys.stderr), fg="red", err=True)
     return _code(str(error), error.exit_code)
 
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import logging
 import shlex
-import time
+import sys
+import textwrap
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TextIO
 
-from kingslayer.terminal import say
+from kingslayer.terminal import columns, say
 
 if TYPE_CHECKING:
     from kingslayer.harness.runner import Progress, Result
@@ -20,7 +22,7 @@ _COLOURS = {"valid": "green", "invalid": "red"}
 
 
 class Console(logging.Handler):
-    """Prints the progress of a run; each line begins with the seconds since the command started.
+    """Prints the progress of a run. Times are those of the history, as in the report.
 
     It also prints what kingslayer logs meanwhile, such as downloads.
 
@@ -34,13 +36,12 @@ class Console(logging.Handler):
         logger = logging.getLogger("kingslayer")
         logger.setLevel(logging.INFO)
         logger.addHandler(self)
-        self._start_s = time.monotonic()
         self._printed: dict[str, int] = {}
         self._idle = 0
 
     def phase(self, text: str) -> None:
         """Print what begins now."""
-        say(f"{time.monotonic() - self._start_s:6.1f} s  {text}", err=True)
+        say(wrapped(text, sys.stderr), err=True)
 
     def emit(self, record: logging.LogRecord) -> None:
         """Print a log record."""
@@ -58,7 +59,7 @@ class Console(logging.Handler):
         parts = [f"{outcome} {total - self._printed.get(outcome, 0):>5,}" for outcome, total in counts.items()]
         self._printed = counts
         faults = f"   active: {', '.join(progress.faults)}" if progress.faults else ""
-        self.phase(f"  {'  '.join(parts)}{faults}")
+        self.phase(f"{progress.seconds:6.1f} s  {'  '.join(parts)}{faults}")
 
     def warn(self, text: str) -> None:
         """Print what went wrong."""
@@ -74,7 +75,17 @@ class Console(logging.Handler):
 
 def warn(text: str) -> None:
     """Print a warning."""
-    say(f"warning: {text}", err=True, fg="yellow")
+    say(wrapped(f"warning: {text}", sys.stderr), err=True, fg="yellow")
+
+
+def wrapped(text: str, stream: TextIO, indent: int = 4) -> str:
+    """Return a message that fits the window. In a file, each message stays one line."""
+    if not stream.isatty():
+        return text
+    wrapper = textwrap.TextWrapper(
+        columns(), subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False
+    )
+    return "\n".join(map(wrapper.fill, text.split("\n")))
 
 
 def lines(texts: Iterable[str]) -> None:
@@ -94,15 +105,18 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
     """
     from kingslayer.reports.text import explain
 
-    first, *rest = explain(summary, history)
+    first, *rest = explain(summary, history, columns())
     say(f"\n{title}" if title else "")
-    say(first, fg=_COLOURS.get(summary.verdict, "yellow"), bold=True)
+    verdict = partial(say, first, fg=_COLOURS.get(summary.verdict, "yellow"), bold=True)
+    verdict()
     lines(rest)
     if summary.store:
         report = Path(summary.store) / "report.html"
         exists = command or report.is_file()  # after a run, it is written next
         write = f"To write a report, type: kingslayer report {shlex.quote(summary.store)}"
         say(f"\nreport: {report}" if exists else f"\n{write}")
+    if command or summary.anomalies:  # the first line may have left the window
+        verdict()
     if command:
         say(f"replay: {command}")
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kingslayer.errors import HarnessError
 from kingslayer.harness.cli import options, output
 from kingslayer.terminal import say
 
@@ -178,14 +179,22 @@ def campaign(
         msgspec.structs.replace(each, interval_s=flags["interval"] or interval_s(each.workload))
         for each in campaign.plan(systems, options.names(workloads), faults, flags["seeds"], base)
     ]
+    campaign.check(configs)
     outcomes = []
-    for outcome in campaign.execute(configs, store, flags["jobs"]):
-        outcomes.append(outcome)
-        say(f"{len(outcomes)}/{len(configs)}  {outcome.line()}", err=True)
+    try:
+        for outcome in campaign.execute(configs, store, flags["jobs"]):
+            outcomes.append(outcome)
+            say(f"{len(outcomes)}/{len(configs)}  {outcome.line()}", err=True)
+    finally:  # no error hides the runs that are done
+        if outcomes and not as_json:
+            campaign.show(campaign.rows(outcomes))
+        try:
+            if outcomes:
+                say(f"grid: {campaign.write_grid(outcomes, store)}", err=True)
+        except HarnessError as error:  # the verdicts stand
+            output.warn(f"no grid: {error}")
     if as_json:
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
-    else:
-        campaign.show(campaign.rows(outcomes))
     worst = campaign.worst(outcomes) if outcomes else 130
     return 130 if len(outcomes) < len(configs) and worst != 1 else worst
 

@@ -135,6 +135,15 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize(EACH, list(cases.values()), ids=list(cases))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Let the summary line of an anomaly begin with its kind. The name of the exception would fill the line."""
+    report = yield
+    if crash := getattr(report.longrepr, "reprcrash", None):
+        crash.message = crash.message.removeprefix("kingslayer.errors.AnomalyFound: ")
+    return report
+
+
 @pytest.fixture(scope="session")
 def cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
     """The cluster of `--cluster=N`. Its machines start at the first use and serve all tests of the session."""

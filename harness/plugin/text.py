@@ -12,7 +12,8 @@ import msgspec
 from kingslayer.config import RunConfig
 from kingslayer.harness.runner import Result
 from kingslayer.harness.store import REPORT, SCHEDULE
-from kingslayer.reports.text import explain
+from kingslayer.reports.text import explain, name_of
+from kingslayer.terminal import columns
 from kingslayer.visible import visible
 
 _PREFIX: Final = "kingslayer."
@@ -84,13 +85,14 @@ def runs_of(properties: Iterable[tuple[str, object]]) -> list[RunProperties]:
 
 
 def verdict_text(result: Result, replay_test: str) -> str:
-    """Return a failed test's message: the verdict with its witnesses, the report's path, and how to replay the run.
+    """Return a failed test's message: the verdict with one witness, the report's path, and how to replay the run.
 
     Args:
         result: of the run.
         replay_test: the command that replays the test; "" if the one that replays the run is enough.
     """
-    lines = explain(result.summary, result.history)
+    lines = [name_of(anomaly) for anomaly in result.summary.anomalies[:1]]  # pytest's summary shows the first line
+    lines += explain(result.summary, result.history, columns() - len("E       "), most=1)
     lines += ["", f"report: {near(result.folder.path / REPORT)}"]
     lines += ["replay this run:", f"  {_replay_run(result)}"]
     return visible("\n".join([*lines, *_replay_test(replay_test)]))

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from typing import Any
 
 import click
 
 from kingslayer.visible import visible
+
+
+def columns() -> int:
+    """Return the width of the window in characters; 100 if the output goes to a file."""
+    return max(40, shutil.get_terminal_size((100, 24)).columns)
 
 
 def say(text: object = "", *, err: bool = False, **style: Any) -> None:
@@ -24,7 +30,7 @@ def say(text: object = "", *, err: bool = False, **style: Any) -> None:
     """
     shown = visible(str(text))
     try:
-        click.echo(click.style(shown, **style) if style else shown, err=err)
+        click.echo(click.style(shown, **style) if style and not os.environ.get("NO_COLOR") else shown, err=err)
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), (sys.stderr if err else sys.stdout).fileno())
         if not isinstance(error, BrokenPipeError):

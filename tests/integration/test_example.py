@@ -44,6 +44,16 @@ def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None
     assert sorted(re.findall(r"(\w+) sends each request once", done.stdout)) == proofs
 
 
+@pytest.mark.netns
+@pytest.mark.parametrize("chosen", ["bug", pytest.param("promises", marks=pytest.mark.long)])
+def test_a_new_system_runs_at_once(chosen: str, tmp_path: Path) -> None:
+    """The tests that `kingslayer new system` writes pass unchanged."""
+    subprocess.run([Path(sys.executable).with_name("kingslayer"), "new", "system", "my-db"], cwd=tmp_path, check=True)
+    done = run_pytest(tmp_path / "my-db", "--cluster=3", "-k", chosen)
+    assert done.returncode == 0, done.stdout
+    assert "VALID " in done.stdout
+
+
 def test_example_is_short() -> None:
     """The system, its facet and the tests have fewer than a hundred lines."""
     lines = sum(len((EXAMPLES / name).read_text().splitlines()) for name in ("kv_system.py", "test_kv.py"))

@@ -56,6 +56,15 @@ class Coordinator(MemberSystem):
     versions = ("1",)
     options: ClassVar = {"bug": ("none", *BUGS), "entries": ("20000", "200")}
     bugs: ClassVar[Mapping[str, str]] = {name: bug.summary for name, bug in BUGS.items()}
+    bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
+        "watch-from-here": ("watch", "election"),
+        "order-by-hash": ("tasks",),
+        **dict.fromkeys(("grant-to-the-dead", "tokens-by-leader"), ("lock", "election")),
+        **dict.fromkeys(
+            ("snapshot-without-leases", "lease-by-wall-clock", "leases-end-on-waking", "new-leader-new-time"),
+            ("leases", "lock", "election", "tasks", "keyspace"),
+        ),
+    }
     clients: ClassVar = {
         "register": "CoordinatorRegister",
         "watch": "CoordinatorWatch",

@@ -145,7 +145,7 @@ class Replicas:
             return
         self._term += 1
         candidate.term = self._term
-        candidate.node.log(f"term {candidate.term}: elected by {' '.join(voter.node.name for voter in votes)}")
+        candidate.node.note(f"term {candidate.term}: elected by {' '.join(voter.node.name for voter in votes)}")
         _form(candidate, members)
 
 

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Final
 
 from kingslayer.clusters.backends.memory import MemoryNode
 from kingslayer.clusters.systems.memory.bugs import BUGS, summary
+from kingslayer.clusters.systems.memory.bugs.nodes import NODE_BUGS
 from kingslayer.clusters.systems.memory.election import Elections, MemoryElection
 from kingslayer.clusters.systems.memory.keyspace import Keyspaces, MemoryKeyspace
 from kingslayer.clusters.systems.memory.leases import Leases, MemoryLeases
@@ -64,6 +65,12 @@ class Memory:
     backends: Sequence[str] = ("memory",)
     options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS)}
     bugs: ClassVar[Mapping[str, str]] = {name: summary(bug) for name, bug in BUGS.items()}
+    bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
+        name: [facet for facet, (state, _) in PARTS.items() if issubclass(bug, state)]
+        for name, bug in BUGS.items()
+        if name not in ("split-brain", *NODE_BUGS)
+    }
+    """The facets through which a bug can show. Bugs of the nodes themselves can show through all."""
     logs: Sequence[str] = ("server.log",)
     log_patterns: Mapping[str, str] = MappingProxyType({"panic": "^panic: "})
 

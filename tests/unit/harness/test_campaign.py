@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 import sys
@@ -79,6 +80,17 @@ def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:
     assert done.returncode == 1, done.stderr
     assert all("--facet lock=team" in row.replay for row in found)
     assert len(list(tmp_path.glob("memory-1-register/*/verdict.json"))) == 2
+    (grid,) = tmp_path.glob("campaign-*.html")
+    links = re.findall(r'class="pill invalid" href="(.*?)"', grid.read_text())
+    assert {tmp_path / link for link in links} == {*tmp_path.glob("memory-1-register/*/report.html")}
+
+
+@pytest.mark.parametrize("words", ["noop --workload register,lock", "memory --nemesis none --nemesis process"])
+def test_no_run_starts_if_a_later_one_is_impossible(words: str, tmp_path: Path) -> None:
+    """A facet or a fault that the last cell lacks is reported before the first cell runs."""
+    done = subprocess.run([*COMMAND, *words.split(), "--store", str(tmp_path)], capture_output=True, text=True)
+    assert (done.returncode, [*tmp_path.iterdir()]) == (2, [])
+    assert "no run was started" in done.stderr
 
 
 def test_a_wrong_option_ends_the_campaign(tmp_path: Path) -> None:
@@ -87,7 +99,7 @@ def test_a_wrong_option_ends_the_campaign(tmp_path: Path) -> None:
     done = subprocess.run([*argv, "--workload", "register"], capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert "bug=fire is not possible" in done.stderr
-    assert "it was in: kingslayer run memory" in done.stderr
+    assert "no run was started, because memory register none" in done.stderr
     assert "Traceback" not in done.stderr
 
 

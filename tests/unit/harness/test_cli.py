@@ -161,7 +161,8 @@ def test_a_run_shows_its_progress_on_stderr(kingslayer: Kingslayer) -> None:
     said = kingslayer(*RUN, "--seed", "5")
     assert said.code == 0
     assert "VALID" in said.out
-    report, replay = said.out.strip().splitlines()[-2:]
+    report, verdict, replay = said.out.strip().splitlines()[-3:]
+    assert verdict == "VALID: no anomaly found"
     assert report.endswith("report.html")
     assert replay.startswith("replay: kingslayer run memory:1 ")
     assert "booting memory 1 on 5 nodes" in said.err

@@ -51,7 +51,7 @@ def test_nothing_heavy_without_a_cluster(pytester: pytest.Pytester) -> None:
         def test_machines(cluster): ...
     """)
     # in a process of its own, without the plugins that import such things themselves
-    others = [f"-pno:{name}" for name in ("cacheprovider", "hypothesispytest", "xdist")]
+    others = [f"-pno:{name}" for name in ("anyio", "cacheprovider", "hypothesispytest", "xdist")]
     result = pytester.runpytest_subprocess("-rs", *others)
     result.assert_outcomes(passed=1, skipped=2)
     result.stdout.fnmatch_lines(["SKIPPED * needs a cluster: give --cluster=N, such as --cluster=5"])
@@ -110,7 +110,8 @@ def test_anomaly_fails_the_test(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
         [
-            "E * kingslayer.errors.AnomalyFound: INVALID: anomal*",
+            "E * kingslayer.errors.AnomalyFound: stale read on key k*",
+            "E * INVALID: anomal*",
             "E * start * end * process * node * operation * outcome",
             "E * report: store/memory-1-register/*/report.html",
             "E * kingslayer run memory:1 --nodes 3 * --option bug=stale-reads",
@@ -118,6 +119,9 @@ def test_anomaly_fails_the_test(pytester: pytest.Pytester) -> None:
             "INVALID *::test_broken *",
         ]
     )
+    assert result.stdout.str().split("= consistency =")[0].count("operation  ") == 1
+    (failure,) = result.reprec.getfailures()  # type: ignore[attr-defined]
+    assert failure.longrepr.reprcrash.message.startswith("stale read on key k"), "it is the summary line"
     for ours in ("*plugin/session.py*", "*standing.py*", "*runner.py*"):
         result.stdout.no_fnmatch_line(ours)
 

@@ -194,7 +194,7 @@ def status(index: int, node: str, type_: str, **value: Any) -> Op:
     return op(index, f"status:{node}", type_, "status", node=node, **rest)
 
 
-def test_lanes_join_equal_answers_and_mark_terms() -> None:
+def test_lanes_join_equal_answers() -> None:
     """Equal answers are one segment; a new role, term or leader begins another; silence begins when it was asked."""
     events = [
         status(0, "n1", "invoke"), status(1, "n1", "ok", role="follower", term=2, leader="n2"),
@@ -206,7 +206,6 @@ def test_lanes_join_equal_answers_and_mark_terms() -> None:
     assert [(part.role, part.start_ns // S, part.end_ns // S) for part in lane.segments] == [
         ("follower", 1, 4), (SILENT, 4, 7), ("leader", 7, 7),
     ]  # fmt: skip
-    assert [(at // S, term) for at, term in lane.terms] == [(1, 2), (7, 3)]
 
 
 def test_an_old_answer_is_not_drawn_on() -> None:

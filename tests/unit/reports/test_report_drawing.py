@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from kingslayer.clock import Clock
 from kingslayer.history import FaultWindow
-from kingslayer.reports.drawing import BAR_PX, CHAR_PX, SPANS_MAX, Drawing, draw
+from kingslayer.reports.drawing import BAR_PX, CHAR_PX, Drawing, draw
 from kingslayer.reports.witness import Span
 
 
@@ -18,6 +18,7 @@ def span(index: int, process: int, start_ns: int, end_ns: int | None, outcome: s
     return Span(
         index=index, complete_index=None, start_ns=start_ns, end_ns=end_ns, start="", end="",
         process=f"process {process}", node="n1", label=label, asked=label, outcome=outcome, outcome_text=outcome,
+        begins=(start_ns, 0), ends=(start_ns, 1) if end_ns is None else (end_ns, 0), did="", key="",
     )  # fmt: skip
 
 
@@ -107,14 +108,6 @@ def test_idle_time_is_cut() -> None:
     spans = [span(0, 1, 0, 10**6, "ok", "write 4"), span(1, 2, 60 * 10**9, 60 * 10**9 + 10**6, "ok", "read → 3")]
     drawing = drawn(spans, [])
     assert [cut.text for cut in drawing.cuts] == ["60.0 s"]
-
-
-def test_a_long_witness_is_drawn_in_part() -> None:
-    """A drawing has at most SPANS_MAX operations, and says how many it leaves out."""
-    spans = [span(at, at, at * 1000, at * 1000 + 500, "ok", "read → 1") for at in range(SPANS_MAX + 2)]
-    drawing = drawn(spans, [])
-    assert len(drawing.bars) == SPANS_MAX
-    assert drawing.note == "Earlier operations are only in the table: 2."
 
 
 def test_nothing_to_draw() -> None:

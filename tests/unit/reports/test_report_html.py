@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-import base64
-import gzip
 import json
 import re
-import shutil
-import subprocess
 from html.parser import HTMLParser
-from pathlib import Path
 from typing import Any
 
-import plotly.graph_objects as go
 import pytest
-from plotly.offline import get_plotlyjs
 
 from kingslayer.config import RunConfig, RunRecord
 from kingslayer.history import History
 from kingslayer.op import Op
-from kingslayer.reports.data import build
-from kingslayer.reports.html import render, script_json
-from kingslayer.reports.plots import figures
+from kingslayer.reports.html import render
+from kingslayer.reports.pages import script_json
 from kingslayer.verdict import Anomaly, Summary
 from tests.unit.reports.sample import sample
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 EVIL = "</script><script>alert(1)</script><img src=x onerror=alert(2)>&\"'\x1b[2J\u202e\u2028"
 
 
@@ -78,11 +69,11 @@ def test_nothing_from_outside_becomes_markup() -> None:
     assert {char for char in text if not char.isprintable()} == {"\n"}, "nothing reverses the text around it"
     page = Page(text)
     scripts = [attrs.get("id") for tag, attrs in page.tags if tag == "script"]
-    assert scripts == ["figures", "plotly", None]
-    assert len(page.scripts) == 3
+    assert scripts == ["scene", "operations-data", "logs-data", None]
+    assert len(page.scripts) == 4
     assert not [tag for tag, attrs in page.tags if tag == "img" or any(name.startswith("on") for name in attrs)]
     assert "alert(1)" in page.text
-    assert "alert" not in page.scripts[2]
+    assert "alert" not in page.scripts[3]
 
 
 def test_json_cannot_end_its_script() -> None:
@@ -92,28 +83,8 @@ def test_json_cannot_end_its_script() -> None:
     assert json.loads(text) == {EVIL: [EVIL, "<!--", "\u2028"]}
 
 
-def test_plotly_is_given_no_markup_either() -> None:
-    """Texts in the figures have no tags but our own line breaks and bold names: plotly would render them."""
-    drawn = json.dumps(figures(build(*evil_run())))
-    assert set(re.findall(r"<[^>]*>", drawn)) <= {"<b>", "</b>", "<br>", "<extra>", "</extra>"}
-
-
-def test_figures_in_the_page_are_those_of_the_data() -> None:
-    """The JSON in the page survives its escaping."""
-    run = sample(2_000, anomalies=3)
-    page = Page(render(run.record, run.history, run.summary, run.logs))
-    assert json.loads(page.scripts[0]) == figures(build(run.record, run.history, run.summary, run.logs))
-
-
-def test_figures_are_valid_plotly() -> None:
-    """plotly's own schema knows every attribute that we set."""
-    run = sample(2_000, anomalies=3)
-    for figure in figures(build(run.record, run.history, run.summary, run.logs)).values():
-        go.Figure(figure)
-
-
 def test_the_page_needs_no_network() -> None:
-    """No element or style names an address, plotly is inside as it came, and a policy forbids every connection."""
+    """No element or style names an address, and a policy forbids other hosts."""
     run = sample(2_000, anomalies=3)
     text = render(run.record, run.history, run.summary, run.logs)
     page = Page(text)
@@ -125,23 +96,22 @@ def test_the_page_needs_no_network() -> None:
     policy = next(attrs["content"] for _, attrs in page.tags if "http-equiv" in attrs)
     assert policy is not None
     assert policy.startswith("default-src 'none';")
-    assert gzip.decompress(base64.b64decode(page.scripts[1])).decode() == get_plotlyjs()
 
 
 def test_a_real_run_makes_a_small_page() -> None:
-    """50,000 operations add little to plotly's 2 MB."""
+    """50,000 operations take half a megabyte."""
     run = sample(60_000, anomalies=3)
     assert 40_000 < run.summary.ops.invoke < 60_000
     text = render(run.record, run.history, run.summary, run.logs)
-    assert len(text.encode()) < 2_300_000
+    assert len(text.encode()) < 500_000
 
 
 def test_the_page_says_it_all_in_order() -> None:
-    """Verdict, anomalies, plots, nodes, terms, faults, run, logs."""
+    """Verdict, anomalies, timeline, terms, faults, run."""
     run = sample(2_000, anomalies=3)
     page = Page(render(run.record, run.history, run.summary, run.logs))
     assert [attrs.get("id", "verdict") for tag, attrs in page.tags if tag == "section"] == [
-        "verdict", "anomalies", "plots", "nodes", "terms", "faults", "coverage", "run", "logs",
+        "verdict", "anomalies", "timeline", "terms", "faults", "coverage", "run",
     ]  # fmt: skip
     for said in ("invalid", "Anomalies found", "8 of 8", "n1 n4 | n2 n3 n5", "172.30.0.13", "3.11.2", "seed 7"):
         assert said in page.text
@@ -181,19 +151,3 @@ def test_odd_runs_have_a_page_too(events: list[Op], summary: Summary) -> None:
     page = Page(render(None, History(events), summary, {}))
     assert summary.verdict in page.text
     assert page.text.count("checker: c") == len(summary.anomalies)
-
-
-@pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium, to see the page drawn")
-def test_chromium_draws_every_plot(tmp_path: Path) -> None:
-    """In a real browser, from a file, the plots come up, and nothing is refused or fails."""
-    run = sample(4_000, anomalies=3)
-    page = tmp_path / "report.html"
-    page.write_text(render(run.record, run.history, run.summary, run.logs), encoding="utf-8")
-    argv = [
-        str(CHROMIUM), "--headless", "--no-sandbox", "--disable-gpu", f"--user-data-dir={tmp_path}/profile",
-        "--enable-logging=stderr", "--virtual-time-budget=10000", "--dump-dom", page.as_uri(),
-    ]  # fmt: skip
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=True)
-    drawn = re.findall(r'<div class="plot js-plotly-plot" id="plot-(\w+)"', done.stdout)
-    assert drawn == ["rate", "latency", "lanes"]
-    assert "CONSOLE" not in done.stderr

@@ -56,7 +56,7 @@ def test_a_long_witness_ends_with_the_operation_that_contradicts() -> None:
         for done in (False, True)
     ]
     anomaly = Anomaly(checker="c", kind="k", summary="s", witness=tuple(range(len(events))))
-    lines = explain(Summary(verdict="invalid", anomalies=(anomaly,)), History(events))
+    lines = explain(Summary(verdict="invalid", anomalies=(anomaly,)), History(events), 200)
     at = lines.index("    and 12 earlier operations")
     assert [line[-6:] for line in lines[at - 2 : at]] == [",99,7]", ",99,8]"]
 

@@ -1,0 +1,41 @@
+"""The command that writes the files for testing a system of your own."""
+
+from __future__ import annotations
+
+import keyword
+import re
+from importlib import resources
+from pathlib import Path
+from string import Template
+
+import click
+
+from kingslayer.errors import UsageError
+from kingslayer.terminal import say
+
+
+@click.group("new")
+def new() -> None:
+    """Write files to start from."""
+
+
+@new.command("system")
+@click.argument("name")
+def system(name: str) -> None:
+    """Write a System, its facets, a test and a README into the new folder NAME.
+
+    They test a small server that is written as well, so they run at once. Then put your own server in its place.
+    """
+    module = name.lower().replace("-", "_")
+    if not re.fullmatch("[a-z][a-z0-9_]{0,39}", module) or keyword.iskeyword(module):
+        raise UsageError(f"{name!r} is no name for a system", "use up to 40 letters, digits and dashes, such as my-db")
+    names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
+    try:
+        Path(name).mkdir()
+        for template in sorted(resources.files("kingslayer.harness").joinpath("new_system").iterdir(), key=str):
+            path = Path(name, template.name.removesuffix(".in").replace("NAME", module))
+            path.write_text(Template(template.read_text(encoding="utf-8")).substitute(names), encoding="utf-8")
+            say(f"wrote {path}")
+    except OSError as error:
+        raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error
+    say(f"\nTry it, and then read README.md:\n  cd {name}\n  pytest --cluster=3")

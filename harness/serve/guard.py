@@ -1,0 +1,60 @@
+"""Decides who may ask the server. Any web page that the user has open can send requests to a local port."""
+
+from __future__ import annotations
+
+import ipaddress
+import secrets
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+_ASK: Final = "This needs the token. Open the address with ?token=… that `kingslayer serve` printed at its start."
+
+
+def is_loopback(host: str) -> bool:
+    """Say whether a name or an address is that of this machine alone."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return False
+
+
+class Guard:
+    """Refuses requests of other sites, and asks for the token where it is needed.
+
+    Reading needs no token if the server listens on loopback and the request names a loopback host. Any other name may
+    be that of an attacker, whose DNS points it at this machine.
+
+    Args:
+        app: gets the requests that pass.
+        token: the secret. It comes in the URL once, and in a cookie from then on.
+        is_local: the server listens on loopback only.
+    """
+
+    def __init__(self, app: ASGIApp, token: str, *, is_local: bool) -> None:
+        self._app, self._token, self._is_local = app, token, is_local
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        own = self._answer(Request(scope)) if scope["type"] == "http" else None
+        await (own or self._app)(scope, receive, send)
+
+    def _answer(self, request: Request) -> Response | None:
+        """Return the guard's own answer, or None if the request may pass."""
+        host, origin = request.headers.get("host", ""), request.headers.get("origin")
+        if origin not in (None, f"http://{host}", f"https://{host}"):
+            return PlainTextResponse("Pages of other sites must not use this server.", 403)
+        cookie = f"kingslayer-{request.scope['server'][1]}"  # browsers share cookies between the ports of a host
+        if self._is_token(request.query_params.get("token", "")):
+            query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] != "token"])
+            response = RedirectResponse(f"/{quote(request.scope['path'].lstrip('/'))}?{query}".removesuffix("?"), 303)
+            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")
+            return response
+        name, _, port = host.rpartition(":")
+        is_free = self._is_local and request.method in ("GET", "HEAD") and is_loopback(name if port.isdigit() else host)
+        return None if is_free or self._is_token(request.cookies.get(cookie, "")) else PlainTextResponse(_ASK, 403)
+
+    def _is_token(self, given: str) -> bool:
+        return secrets.compare_digest(given.encode(errors="replace"), self._token.encode())

@@ -1,0 +1,86 @@
+"""What the lists of the server say about one run."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from kingslayer.errors import HarnessError
+from kingslayer.harness.store import HISTORY, VERDICT, RunFolder
+from kingslayer.reports import text, words
+
+RUNNING: Final = "running"
+UNFINISHED: Final = "unfinished"
+BROKEN: Final = "broken"
+"""These stand in place of a verdict: the run goes on, it was killed or did not boot, or its files cannot be read."""
+
+SILENT_S: Final = 30.0
+"""A run without a verdict counts as running for so long after its last write."""
+
+
+class Listed(NamedTuple):
+    """One run in a list.
+
+    Attributes:
+        name, started: it is stored in store/<name>/<started>.
+        started_s: the same time, in seconds since 1970.
+        system: with its version and its options.
+        anomaly: the first one, or else the error.
+        command: that replays the run.
+    """
+
+    name: str
+    started: str
+    started_s: float
+    verdict: str
+    system: str
+    workload: str = "?"
+    faults: str = "?"
+    anomaly: str = ""
+    command: str = ""
+
+    @property
+    def path(self) -> str:
+        """Its folder in the store."""
+        return f"{self.name}/{self.started}"
+
+
+def is_running(folder: RunFolder) -> bool:
+    """Say whether a run seems to go on."""
+    return not (folder.path / VERDICT).exists() and time.time() - _written_s(folder) < SILENT_S
+
+
+def read(folder: RunFolder) -> Listed:
+    """Return the entry of a run, whatever is wrong with its files."""
+    name, started = folder.path.parts[-2:]
+    try:
+        started_s = datetime.fromisoformat(started).replace(tzinfo=UTC).timestamp()
+    except ValueError:
+        started_s = _written_s(folder)
+    found = Listed(name, started, started_s, BROKEN, words.cut(name))
+    try:
+        if record := folder.record():
+            config = record.config
+            options = (f"{name}={value}" for name, value in (config.facets | config.options).items())
+            found = found._replace(
+                system=words.cut(" ".join(filter(None, [config.system, config.version, *options])), 200),
+                workload=words.cut(config.workload),
+                faults=words.cut(", ".join(config.nemesis) or config.schedule or "none", 200),
+                command=config.command(),
+            )
+        summary = folder.summary()
+    except HarnessError as error:
+        return found._replace(anomaly=words.cut(error.message.replace(f"{folder.path}/", ""), 160))
+    if summary is None:
+        return found._replace(verdict=RUNNING if is_running(folder) else UNFINISHED)
+    first = text.name_of(summary.anomalies[0]) if summary.anomalies else summary.error or ""
+    return found._replace(verdict=summary.verdict, anomaly=words.cut(first, 160))
+
+
+def _written_s(folder: RunFolder) -> float:
+    for path in (folder.path / HISTORY, folder.path):
+        with suppress(OSError):
+            return path.lstat().st_mtime
+    return 0.0

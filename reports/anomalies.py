@@ -1,0 +1,95 @@
+"""The anomalies of a report as plain data, grouped by their kind."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from kingslayer.history import FaultWindow, History
+from kingslayer.reports import proof, text, words
+from kingslayer.reports.cycle import Cycle, draw_cycle
+from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
+from kingslayer.reports.kinds import Kind, about
+from kingslayer.reports.witness import Events, Span, latest
+from kingslayer.verdict import Anomaly
+
+
+@dataclass(frozen=True, slots=True)
+class AnomalyView:
+    """An anomaly with its witness: as steps, as drawings and as a table.
+
+    Attributes:
+        number: from 1, in the order of the verdict.
+        spans: the operations of the witness, but for `left_out` earlier ones.
+        during: which faults were active, in words.
+    """
+
+    number: int
+    kind: str
+    checker: str
+    summary: str
+    key: str | None
+    spans: tuple[Span, ...]
+    left_out: int
+    steps: tuple[proof.Step, ...]
+    drawing: Drawing | None
+    cycle: Cycle | None
+    during: str
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """The anomalies of one kind, with a title such as "stale read, 9 keys"."""
+
+    title: str
+    about: Kind
+    anomalies: tuple[AnomalyView, ...]
+
+
+def views(
+    anomalies: Sequence[Anomaly], history: History, faults: Sequence[FaultWindow], tints: Mapping[str, int]
+) -> tuple[AnomalyView, ...]:
+    """Return what a report shows of each anomaly.
+
+    Args:
+        anomalies: of the verdict.
+        history: that has them.
+        faults: all faults of the run.
+        tints: number of the colour of each kind of fault.
+    """
+    events, found = Events(history), []
+    for number, anomaly in enumerate(anomalies, 1):
+        every = events.spans(anomaly.witness)
+        wrong = proof.guilty(anomaly, every)
+        shown = {wrong, *latest([span for span in every if span is not wrong], SPANS_MAX - 1)}
+        spans = tuple(span for span in every if span in shown)
+        marks = Marks(wrong, words.cut(proof.mismatch(anomaly)), anomaly.holds or ())
+        found.append(
+            AnomalyView(
+                number=number,
+                kind=words.cut(anomaly.kind),
+                checker=anomaly.checker,
+                summary=words.cut(words.sentence(anomaly.summary), 4000),
+                key=None if anomaly.key is None else words.key_text(anomaly.key),
+                spans=spans,
+                left_out=len(every) - len(spans),
+                steps=proof.steps(anomaly, spans, history.clock),
+                drawing=draw(spans, faults, tints, history.clock, marks),
+                cycle=draw_cycle(anomaly.cycle or (), every),
+                during=text.during(every, faults, history.clock),
+            )
+        )
+    return tuple(found)
+
+
+def groups(anomalies: Sequence[AnomalyView]) -> tuple[Group, ...]:
+    """Return one group for each kind, in the order of their first anomalies."""
+    by_kind: dict[str, list[AnomalyView]] = {}
+    for anomaly in anomalies:
+        by_kind.setdefault(anomaly.kind, []).append(anomaly)
+    return tuple(Group(_title(kind, same), about(kind), tuple(same)) for kind, same in by_kind.items())
+
+
+def _title(kind: str, same: Sequence[AnomalyView]) -> str:
+    on_each_key = len({anomaly.key for anomaly in same}) == len(same)
+    return kind if len(same) == 1 else f"{kind}, {len(same)} {'keys' if on_each_key else 'times'}"

@@ -1,0 +1,94 @@
+"""Chooses which operations and log lines of a long run go into its report, so that the file stays small."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer.history import NEVER, History
+from kingslayer.op import freeze
+from kingslayer.reports.anomalies import AnomalyView
+from kingslayer.reports.logs import Line
+from kingslayer.reports.operations import Rows, Table, describe, pack, tabulate
+from kingslayer.verdict import Anomaly
+
+OPERATIONS_MAX: Final = 10_000
+GUILTY_MAX: Final = 80_000
+"""Operations on keys with an anomaly come on top of the others."""
+LINES_MAX: Final = 4_000
+_OPERATIONS_CHARS_MAX: Final = 3_000_000
+_LINES_CHARS_MAX: Final = 600_000
+_WHOLE: Final = "The command “kingslayer serve” shows all of a run."
+
+
+class Excerpt(NamedTuple):
+    """Data for a page as gzip in base64, and what was left out, in words. `note` is empty if all is there."""
+
+    packed: str
+    note: str
+
+
+def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
+    """Return the keys with anomalies in full, all operations around the anomalies, and a sample of the others."""
+    table = tabulate(enumerate(history.events))
+    in_witness = np.isin(table.event, [index for anomaly in anomalies for index in anomaly.witness])
+    named = {freeze(anomaly.key) for anomaly in anomalies}
+    keys = [code for code, key in enumerate(table.keys) if freeze(key) in named]
+    guilty = np.flatnonzero(np.isin(table.key, [*keys, *table.key[in_witness]]))
+    moments_s, share = table.start_s[in_witness], 1
+    while True:
+        kept = guilty[_chosen(table.start_s[guilty], moments_s, GUILTY_MAX // share)]
+        rows = np.union1d(kept, _chosen(table.start_s, moments_s, OPERATIONS_MAX // share))
+        packed = _packed(pack(table, rows, _texts(history, table, rows)))
+        if len(packed) <= _OPERATIONS_CHARS_MAX:
+            break
+        share *= 2
+    which = "an even sample"
+    if len(guilty):
+        whole = "all on the keys with an anomaly, " if len(kept) == len(guilty) else ""
+        which = f"{whole}those around each anomaly, and an even sample of the rest"
+    note = f"This file has {len(rows):,} of {len(table):,} operations: {which}. {_WHOLE}"
+    return Excerpt(packed, note if len(rows) < len(table) else "")
+
+
+def of_logs(lines: Sequence[Line], anomalies: Sequence[AnomalyView]) -> Excerpt:
+    """Return the lines around the anomalies and at the end, and a sample of the others."""
+    times_s = np.array([line.time_s for line in lines], np.float64)
+    moments_s = np.array([*(each.steps[-1].time_ns / 1e9 for each in anomalies if each.steps), *times_s[-1:]])
+    most = LINES_MAX
+    while True:
+        kept = [lines[row] for row in _chosen(times_s, moments_s, most).tolist()]
+        packed = _packed(msgspec.json.encode(kept))
+        if len(packed) <= _LINES_CHARS_MAX:
+            break
+        most //= 2
+    note = f"This file has {len(kept):,} of {len(lines):,} lines. {_WHOLE}"
+    return Excerpt(packed, note if len(kept) < len(lines) else "")
+
+
+def _chosen(times_s: NDArray[np.float64], moments_s: NDArray[np.float64], most: int) -> Rows:
+    """Return at most `most` rows, in order: half of them are nearest to the moments, the others are a sample."""
+    if len(times_s) <= most:
+        return np.arange(len(times_s))
+    sample = np.random.default_rng(0).choice(len(times_s), most, replace=False)
+    if not len(moments_s):
+        return np.sort(sample)
+    bounds = np.concatenate([[-np.inf], np.sort(moments_s), [np.inf]])
+    after = np.searchsorted(bounds, times_s)
+    distance = np.minimum(times_s - bounds[after - 1], bounds[after] - times_s)
+    return np.union1d(np.argpartition(distance, most // 2)[: most // 2], sample[: most // 2])
+
+
+def _texts(history: History, table: Table, rows: Rows) -> list[str]:
+    places = zip(table.invoke[rows].tolist(), table.complete[rows].tolist(), strict=True)
+    return [describe(history.events[begin], None if end == NEVER else history.events[end]) for begin, end in places]
+
+
+def _packed(data: bytes) -> str:
+    return base64.b64encode(gzip.compress(data, 4, mtime=0)).decode()

@@ -1,0 +1,33 @@
+"""The kinds of anomalies in plain words. The texts are in kinds.toml."""
+
+from __future__ import annotations
+
+import tomllib
+from functools import cache
+from importlib import resources
+from typing import NamedTuple
+
+
+class Kind(NamedTuple):
+    """A kind of anomaly: its topic, the rule that it breaks, and a usual cause."""
+
+    topic: str
+    rule: str
+    cause: str
+
+
+@cache
+def kinds() -> dict[str, Kind]:
+    """Return all kinds that kingslayer's own checkers report, by name."""
+    topics = tomllib.loads(resources.files("kingslayer.reports").joinpath("kinds.toml").read_text(encoding="utf-8"))
+    return {name: Kind(topic, **texts) for topic, named in topics.items() for name, texts in named.items()}
+
+
+def plain_name(kind: str) -> str:
+    """Return the name of a kind without Adya's name for it: "read skew" for "read skew (G-single)"."""
+    return kind.partition(" (")[0]
+
+
+def about(kind: str) -> Kind:
+    """Return the texts of a kind. They are empty for a kind of a user's own checker."""
+    return kinds().get(plain_name(kind), Kind("", "", ""))

@@ -1,0 +1,90 @@
+"""The logs of all nodes as one list of lines, in the time of the run."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from kingslayer.reports import words
+
+Logs = Mapping[str, Mapping[str, str]]
+"""The texts of the nodes' logs, by node and name of the log."""
+
+_LINE_CHARS_MAX: Final = 500
+_STAMP_CHARS_MAX: Final = 100
+_ZONE_S: Final = 900
+"""Time zones differ by multiples of this."""
+_STAMP: Final = re.compile(
+    r"(?P<day>\d{4}[-/]\d\d[-/]\d\d|\d\d [A-Z][a-z]{2} \d{4})[T ](?P<time>\d\d:\d\d:\d\d)"
+    r"(?:[.,](?P<fraction>\d+))?(?:Z|[+-]\d\d:?\d\d)?"
+)
+"""ISO 8601, and the forms of Go, log4j and Redis."""
+
+
+class Line(NamedTuple):
+    """One line of a log.
+
+    Attributes:
+        time_s: since the start of the run; negative while the cluster boots.
+        is_stamped: the line has a time of its own. Otherwise it has that of the line before it.
+        node: that wrote it.
+        text: without its time.
+    """
+
+    time_s: float
+    is_stamped: bool
+    node: str
+    text: str
+
+
+def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
+    """Return the lines of all logs, in the order of their times.
+
+    Args:
+        logs: of the nodes.
+        epoch_ns: the time of day at the start of the run, since 1970.
+        duration_s: of the run.
+    """
+    texts = ((words.cut(node), text) for node, named in logs.items() for text in named.values())
+    lines = (line for node, text in texts for line in _lines(node, text, epoch_ns / words.NS, duration_s))
+    return sorted(lines, key=lambda line: line.time_s)
+
+
+def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[Line]:
+    """Yield the lines of one log. A time far outside of the run comes from a wrong clock, and is ignored."""
+    parsed = [_parsed(line[: 2 * _LINE_CHARS_MAX]) for line in text.split("\n") if line.strip()]
+    stamps_s = [stamp_s - epoch_s for stamp_s, _ in parsed if stamp_s is not None] or [0.0]
+
+    def fits(time_s: float) -> bool:
+        return -_ZONE_S / 2 <= time_s <= duration_s + _ZONE_S / 2
+
+    # Many logs do not name their time zone. But a log begins when the run begins, or else it ends when the run ends.
+    zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
+    zone_s = max(zones_s, key=lambda zone_s: sum(fits(each - zone_s) for each in stamps_s))
+    time_s = min(0.0, next((each - zone_s for each in stamps_s if fits(each - zone_s)), 0.0))
+    for stamp_s, rest in parsed:
+        own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
+        time_s = own_s if fits(own_s) else time_s
+        yield Line(round(time_s, 6), fits(own_s), node, words.cut(rest, _LINE_CHARS_MAX))
+
+
+def _parsed(line: str) -> tuple[float | None, str]:
+    """Return the time of a line in seconds since 1970, as if it were UTC, and the line without it."""
+    found = _STAMP.search(line, 0, _STAMP_CHARS_MAX)
+    whole_s = _seconds(found["day"], found["time"]) if found else None
+    if found is None or whole_s is None:
+        return None, line.rstrip()
+    rest = (line[: found.start()] + line[found.end() :]).replace('"ts":"",', "", 1)
+    return whole_s + float(f"0.{found['fraction'] or 0}"), rest.strip()
+
+
+@lru_cache(1024)
+def _seconds(day: str, time: str) -> float | None:
+    for form in ("%Y-%m-%d", "%Y/%m/%d", "%d %b %Y"):
+        with suppress(ValueError):
+            return datetime.strptime(f"{day} {time}", f"{form} %H:%M:%S").replace(tzinfo=UTC).timestamp()
+    return None

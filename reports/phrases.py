@@ -1,0 +1,129 @@
+"""Operations in plain words: a few for the bar of a drawing, and a part of a sentence for a step of a proof."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import UNSET
+
+from kingslayer.op import READY, Op
+from kingslayer.reports import words
+from kingslayer.reports.words import Show
+
+_ENDED: Final = "was told that its lease had ended"
+_DID: Final[Mapping[str, tuple[str, ...]]] = {
+    "read": ("read {answer}", "read, and found no value"),
+    "write": ("wrote to the protected resource, as number {sequence}", "wrote {argument}"),
+    "put": ("wrote {value} to {key}, as revision {revision}", "wrote {argument}"),
+    "delete": ("deleted {key}, as revision {revision}",),
+    "add": ("added {argument}",),
+    "append": ("appended {argument}",),
+    "enqueue": ("put in {argument}",),
+    "dequeue": ("took out {answer}", "was told that there was nothing to take out"),
+    "generate": ("got the id {answer}",),
+    "acquire": (
+        "got the lock for {ttl_s} s, with the token {token}",
+        "got the lock for {ttl_s} s",
+        "got the lock with the token {answer}",
+        "got the lock",
+    ),
+    "release": ("gave the lock back",),
+    "is_held": ("was told that it still held the lock",),
+    "grant": ("got a lease for {ttl_s} s",),
+    "renew": ("renewed its lease",),
+    "revoke": ("ended the lease",),
+    "attach": ("attached the value {argument} to the lease",),
+    "campaign": ("became the leader of term {term} for {ttl_s} s, under the name {id}",),
+    "resign": ("stepped down as the leader",),
+    "leader": ("was told that {id} leads in term {term}", "was told that {answer} leads", "was told that nobody leads"),
+    "submit": ("submitted task {key}", "submitted the task"),
+    "claim": ("got task {task} for worker {worker}, with epoch {epoch}", "got the task, with epoch {answer}"),
+    "complete": (
+        "completed task {key} for worker {worker}, with epoch {epoch}",
+        "completed the task with epoch {argument}",
+    ),
+    "fail": ("gave back task {key} for worker {worker}, with epoch {epoch}",),
+    "status": ("said that it was {role} in term {term}", "was told the status {answer}", "was told of no such task"),
+    "join": ("added the member {key}",),
+    "leave": ("removed the member {key}",),
+    "members": ("got the list of members {answer}",),
+    "digest": ("reported the checksum {digest} for its data at {at}",),
+    "ready": ("served clients",),
+    "log": ("logged {line}",),
+    "ended": ("ended with the code {code}",),
+}
+"""What an operation did that succeeded. The first phrase whose fields have values is taken."""
+
+_SAME: Final = {
+    "get": "read", "push": "enqueue", "pop": "dequeue", "try_acquire": "acquire", "extend": "renew",
+    "keep_alive": "renew", "steal": "claim", "offer": "claim", "health": "members",
+}  # fmt: skip
+_PARTS: Final = {"r": "read {1} from {0}", "w": "wrote {1} to {0}", "append": "appended {1} to {0}"}
+_TELLING: Final = ("state", "token", "term", "epoch", "revision", "digest")
+"""The fields of an answer that a short label shows: the first one that is there."""
+_LISTED_MAX: Final = 8
+
+
+def did(invoke: Op, complete: Op | None, show: Show) -> str:
+    """Return what a process did, without a subject: "wrote 4", "got the lock for 2 s"."""
+    asked = words.asked_text(invoke, show)
+    if complete is None or complete.type == "info":
+        return f"asked for “{asked}” and got no answer, so it may have happened"
+    if complete.type == "fail":
+        if invoke.f == "cas" and complete.observed is not UNSET:
+            return f"tried a compare-and-set, and was told that the value was {show(complete.observed)}"
+        return "did not serve clients" if invoke.f == READY else f"asked for “{asked}” and was refused"
+    if special := _special(invoke, complete, show):
+        return special
+    values: dict[str, Any] = {"argument": invoke.value, "answer": complete.value, "key": invoke.key}
+    values = _fields(invoke.value) | _fields(complete.value) | values
+    texts = {name: show(value) for name, value in values.items() if value is not None}
+    for phrase in _DID.get(_SAME.get(invoke.f, invoke.f), ()):
+        with suppress(KeyError):
+            return phrase.format_map(texts)
+    return f"did “{words.op_text(invoke, complete, show)}”"
+
+
+def _special(invoke: Op, complete: Op, show: Show) -> str:
+    """Return the words for an operation whose value has parts; nothing for any other."""
+    match invoke.f, invoke.value, complete.value:
+        case "cas", [None, new], _:
+            return f"wrote {show(new)} where there was no value"
+        case "cas", [old, new], _:
+            return f"found {show(old)} and replaced it with {show(new)}"
+        case "read" | "write", _, _:
+            return ""
+        case _, _, {"held": False}:
+            return _ENDED
+        case "watch", _, {"changes": [*changes]} if all(isinstance(each, list) and each for each in changes):
+            start = _fields(invoke.value).get("start")
+            since = "" if start is None else f" from revision {show(start)} on"
+            got = words.value_text([each[0] for each in changes], chars_max=120)
+            return f"watched {show(invoke.key)}{since}, and got the changes with the revisions {got}"
+        case "txn", _, [*parts] if 0 < len(parts) <= _LISTED_MAX:
+            with suppress(KeyError, TypeError, ValueError):
+                told = words.listed(_PARTS[kind].format(words.key_text(key), show(it)) for kind, key, it in parts)
+                return f"{told}, in one transaction"
+    return ""
+
+
+def label(invoke: Op, complete: Op | None, show: Show) -> str:
+    """Return an operation in very few words: `write 4`, `acquire → token 7`."""
+    if complete is None or complete.type != "ok" or invoke.f == "read" or "role" in _fields(complete.value):
+        return words.op_text(invoke, complete, show)
+    answer = _fields(complete.value)
+    if "held" in answer:
+        return invoke.f if answer["held"] else f"{invoke.f} → had ended"
+    if name := next((name for name in _TELLING if answer.get(name) is not None), None):
+        return f"{invoke.f} → {name} {show(answer[name])}".replace("→ digest ", "")
+    return (
+        invoke.f
+        if invoke.f in ("grant", "submit", "watch", "txn", "log", "ended")
+        else words.op_text(invoke, complete, show)
+    )
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}

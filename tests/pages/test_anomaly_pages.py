@@ -1,0 +1,34 @@
+"""The pages about anomalies are complete and up to date, and their examples blame the right operation."""
+
+from __future__ import annotations
+
+import re
+
+from kingslayer.reports.kinds import kinds, plain_name
+from tests.pages import anomalies
+from tests.source import ROOT
+
+
+def test_the_pages_are_up_to_date() -> None:
+    """The files are what `python -m tests.pages.anomalies` writes now."""
+    written = anomalies.files()
+    assert {path.name for path in anomalies.FOLDER.iterdir()} == {*written}
+    assert [name for name, text in written.items() if (anomalies.FOLDER / name).read_text("utf-8") != text] == []
+
+
+def test_each_kind_has_its_rule() -> None:
+    """Every kind that a checker names, or that the search for deliberate bugs has seen, is explained."""
+    source = "".join(path.read_text() for path in (ROOT / "checkers").rglob("*.py"))
+    seen = re.findall(r" s \| (.*) \|$", (ROOT / "docs/bugs.md").read_text(), re.M)
+    named = {*re.findall(r'Finding\(\s*"(.+?)"', source), *", ".join(seen).split(", ")} - {"none"}
+    assert len(named) > 60
+    assert {*map(plain_name, named)} <= {*kinds()}
+
+
+def test_the_wrong_answer_is_blamed_even_if_it_is_not_the_last() -> None:
+    """Later operations that only confirm an anomaly are not red."""
+    shown = anomalies.examples()
+    for kind, words in {"future read": "read 1", "denied": "had ended", "member never added": "list of"}.items():
+        (wrong,) = (step for step in shown[kind].steps if step.objection)
+        assert words in wrong.text
+        assert wrong is not shown[kind].steps[-1]
