@@ -16,6 +16,7 @@ import msgspec
 
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.carrier import AgentGone
+from kingslayer.clusters.backends.simulated.scheduler import VirtualTimeLoop
 from kingslayer.errors import HarnessError, describe
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.recorder import Recorder
@@ -48,6 +49,8 @@ _WRITE: Final = "head -c 100000 /dev/zero > .write-test && sync .write-test; don
 
 def load() -> float:
     """Return how many tasks the machine has for each of its processors, on average over the last minute."""
+    if isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
+        return 0.0  # virtual time does not feel them, and a seed must replay on any machine
     return os.getloadavg()[0] / (os.cpu_count() or 1)
 
 

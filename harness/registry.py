@@ -17,8 +17,10 @@ BACKENDS: Final[Mapping[str, str]] = {
     "docker": "kingslayer.clusters.backends.docker:DockerBackend",
     "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
     "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
-    "memory": "kingslayer.clusters.backends.memory:MemoryBackend",
+    "memory": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
 }
+_WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.memory:MemoryBackend"
+"""The backend `memory` of a system whose servers are objects in this process, and which says `has_programs = False`."""
 
 SSH: Final = "ssh"
 """The backend that needs hosts. It is never chosen without them."""
@@ -113,7 +115,9 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
         if name not in system.backends:
             find_backend(name)
             raise UsageError(f"{system.name} does not run on {name}", f"choose one of {', '.join(system.backends)}")
-        backend = find_backend(name)(run_id, hosts) if name == SSH else find_backend(name)(run_id)
+        is_plain = name == "memory" and not getattr(system, "has_programs", True)
+        make: BackendFactory = _load(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
+        backend = make(run_id, hosts) if name == SSH else make(run_id)
         unavailable = backend.probe()
         if unavailable is None:
             return backend

@@ -1,13 +1,12 @@
 """The backend `memory`: nodes are objects of this process, with links between them that can be cut.
 
 Faults act on them as on real machines. Their servers have no process, clock, disk or packets, so these nodes lack the
-parts for faults of those.
+parts for faults of those. simulated/backend.py adds them, for servers that are programs.
 """
 
 from __future__ import annotations
 
 import asyncio
-import shutil
 import signal
 import time
 from collections import Counter
@@ -16,13 +15,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.clusters.backends.simulated.process import Process
-from kingslayer.clusters.backends.simulated.programs import program_of
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.nodes import Node, ServerEnd, missing_parts
-from kingslayer.parts import Arrivals, Links, Probes
+from kingslayer.parts import Arrivals, Endpoint, Links, Probes
 from kingslayer.protocols import CLIENT_PROCESSES, Unavailable
 
 NODES_MAX = 254
@@ -40,7 +36,6 @@ class Network:
         self.nodes: dict[str, MemoryNode] = {}
         self.watcher: Callable[[], None] | None = None
         self._changed = asyncio.Event()
-        self._calls: list[Callable[[], None]] = []
 
     def touch(self) -> None:
         """Report that the state or the links of a node have changed."""
@@ -48,21 +43,6 @@ class Network:
             self.watcher()
         self._changed.set()
         self._changed = asyncio.Event()
-        calls, self._calls = self._calls, []
-        for call in calls:
-            call()
-
-    def process(self, ip: str) -> Process | None:
-        """See tcp.Links."""
-        return self.nodes[ip].process if ip in self.nodes else None
-
-    def is_open(self, source: str, target: str) -> bool:
-        """See tcp.Links."""
-        return target not in self.nodes or source not in self.nodes[target].sources
-
-    def when_changed(self, call: Callable[[], None]) -> None:
-        """See tcp.Links."""
-        self._calls.append(call)
 
     async def change(self) -> None:
         """Wait for the next change."""
@@ -72,25 +52,22 @@ class Network:
 class MemoryNode:
     """Implements kingslayer.nodes.Node in this process.
 
-    Its server is a simulated process if its command starts a program of Python. Otherwise it is nothing but a state:
-    running, paused or dead.
+    Its server is nothing but a state: running, paused or dead.
 
     Args:
         network: to which it belongs.
         name, ip: its own.
-        folder: for its files; None if it has none.
 
     Attributes:
         running: whether the state is "running". Every operation reads it, so it must be fast.
         sources: the addresses that are cut off from this node.
     """
 
-    def __init__(self, network: Network, name: str, ip: str, folder: Path | None = None) -> None:
+    def __init__(self, network: Network, name: str, ip: str) -> None:
         self.network = network
         self.name = name
         self.ip = ip
-        self.folder = f"/memory/{name}" if folder is None else str(folder)
-        self.process: Process | None = None
+        self.folder = f"/memory/{name}"
         self.running = False
         self.sources: frozenset[str] = frozenset()
         links = MemoryLinks(self)
@@ -101,7 +78,6 @@ class MemoryNode:
         self.starts = 0
         self._log = ""
         self._files: dict[str, bytes] = {}
-        self._ends: list[tuple[float, int]] = []
 
     def __getattr__(self, name: str) -> Any:
         """Refuse a part of kingslayer.parts.Parts that nodes in memory do not have."""
@@ -110,13 +86,10 @@ class MemoryNode:
     async def wipe(self) -> None:
         self._become("dead")
         self._files.clear()
-        self._ends.clear()
-        shutil.rmtree(self.folder, ignore_errors=True)
         self.sources = frozenset()
 
     async def ends(self) -> Sequence[ServerEnd]:
-        now_s = asyncio.get_running_loop().time()
-        return [ServerEnd(round((now_s - end_s) * 1e9), code) for end_s, code in self._ends]
+        return ()
 
     async def lost(self) -> None:
         await asyncio.Event().wait()
@@ -130,19 +103,8 @@ class MemoryNode:
         self.starts += 1
         self._log = log
         self.note(f"start {self.starts}: {' '.join(argv)}")
-        if (found := program_of(argv)) is not None:
-            loop = asyncio.get_running_loop()
-            assert isinstance(loop, SimulatedLoop), "the backend makes the event loop"
-            program, arguments = found
-            Path(self.folder).mkdir(exist_ok=True)
-            self.process = Process(self.ip, f"{loop.seed} {self.name} {self.starts}", self.log, self._ended)
-            self.process.start(program(arguments, env or {}))
         self._become("running")
         return self.starts
-
-    def _ended(self, code: int) -> None:
-        self._ends.append((asyncio.get_running_loop().time(), code))
-        self._become("dead")
 
     async def signal(self, number: int) -> None:
         if self._state == "dead":
@@ -151,17 +113,14 @@ class MemoryNode:
             self._become("paused")
         elif number == signal.SIGCONT:
             self._become("running")
-        elif self.process is None or not self.process.signal(number):
+        else:
             self._become("dead")
 
     async def state(self) -> str:
         return self._state
 
     async def run(self, argv: Sequence[str], *, timeout_s: float = 10.0) -> tuple[int, str]:
-        """Delete a folder, or answer like a shell that does not know the command."""
-        if argv[:2] == ["rm", "-rf"]:
-            shutil.rmtree(argv[2], ignore_errors=True)
-            return 0, ""
+        """Answer like a shell that does not know the command."""
         return 127, f"{argv[0]}: command not found (a node in memory has no commands)\n"
 
     async def read(self, path: str, *, offset: int = 0, tail_bytes: int | None = None) -> bytes:
@@ -191,14 +150,6 @@ class MemoryNode:
         return other.ip not in self.sources and self.ip not in other.sources
 
     def _become(self, state: str) -> None:
-        if self.process is not None:
-            if state == "dead":
-                self.process.end()
-                self.process = None
-            elif state == "paused":
-                self.process.is_paused = True
-            elif self._state == "paused":
-                self.process.resume()
         self._state = state
         self.running = state == "running"
         self.network.touch()
@@ -246,11 +197,9 @@ class MemoryBackend:
     """
 
     name = "memory"
-    harness = None
+    harness: Endpoint | None = None
 
     def __init__(self, run_id: str) -> None:
-        self._run_id = run_id
-        self._files: ActiveRun | None = None
         self._network = Network()
         self.lacks = {part: f"nodes in memory have no {part}" for part in missing_parts(MemoryNode(Network(), "", ""))}
         self.lacks[CLIENT_PROCESSES] = "nodes in memory can be reached only from the harness's own process"
@@ -267,26 +216,18 @@ class MemoryBackend:
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if len(names) > NODES_MAX:
             raise UsageError(f"{len(names)} nodes in memory: at most {NODES_MAX} have an address", "use fewer nodes")
-        if paths:  # the servers are programs, and may store files
-            self._files = self._files or ActiveRun(self._run_id)
-        folder = None if self._files is None else self._files.nodes
-        nodes = [
-            MemoryNode(self._network, name, f"192.0.2.{number}", folder and folder / name)
-            for number, name in enumerate(names, 1)
-        ]
+        nodes = [self._node(name, f"192.0.2.{number}") for number, name in enumerate(names, 1)]
         self._network.nodes = {node.ip: node for node in nodes}
-        if isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
-            loop.links = self._network
         return list(nodes)
+
+    def _node(self, name: str, ip: str) -> MemoryNode:
+        return MemoryNode(self._network, name, ip)
 
     async def down(self) -> None:
         for node in self._network.nodes.values():
             await node.wipe()
         self._network.nodes = {}
         self._network.watcher = None
-        if self._files is not None:
-            self._files.end()
-            self._files = None
 
     def new_loop(self, seed: int) -> asyncio.AbstractEventLoop:
         return SimulatedLoop(seed)

@@ -19,6 +19,7 @@ class Noop:
     summary = "does nothing and always succeeds, to measure the harness's own cost"
     versions: ClassVar = ("1",)
     backends: Sequence[str] = ("memory",)
+    has_programs = False
     logs: Sequence[str] = ("server.log",)
 
     def __init__(self, version: str = "", options: Mapping[str, Any] | None = None) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -34,11 +33,13 @@ from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
+from kingslayer.harness import session
 from kingslayer.harness.cli import run as cli
+from kingslayer.reports.words import amount
 from tests.unit.harness import virtual_runs
+from tests.unit.harness.silent import Silent
 
 SEARCHES: Final = 5
-RUNS: Final = 4
 JOBS: Final = 2
 PAGE: Final = Path(__file__).parents[2] / "docs" / "bugs.md"
 
@@ -67,6 +68,7 @@ class Target(NamedTuple):
         about: what the page says before the table.
         summaries: what goes wrong, by bug.
         plans: by bug, the workload and the faults that find it, with further options.
+        runs: how many a search does at most.
     """
 
     words: str
@@ -74,6 +76,7 @@ class Target(NamedTuple):
     about: str
     summaries: Mapping[str, str]
     plans: Mapping[str, tuple[str, str]]
+    runs: int = 4
 
 
 COORDINATOR: Final = Target(
@@ -116,6 +119,30 @@ change of the voters during another fault, and kingslayer keeps these apart. `te
     },
 )
 
+SIMULATED: Final = Target(
+    "coordinator --backend memory --nodes 3 --interval 2 --rate 100",
+    15,
+    """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
+alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.""",
+    COORDINATOR.summaries,
+    {
+        "commit-of-old-term": ("register", "partition,kill"),
+        "answer-by-index": ("register", "partition"),
+        "snapshot-merges": ("lease", "pause,partition --interval 4 --concurrency 60 --option entries=200"),
+        "snapshot-without-leases": ("lease", "partition,kill --option entries=200"),
+        "forwarded-twice": ("register", "partition,kill --op-timeout 3"),
+        "read-by-belief": ("register", "partition --op-timeout 0.3"),
+        "read-too-early": ("register", "kill,pause"),
+        "read-by-lease": ("register", "pause --op-timeout 0.3 --interval 3"),
+        "lease-by-wall-clock": ("lease", "clock"),
+        "leases-end-on-waking": ("lease", "pause --interval 6"),
+        "new-leader-new-time": ("lease", "partition,pause"),
+        "watch-from-here": ("watch", "partition,pause"),
+        "tokens-by-leader": ("lock", "kill --option entries=200"),
+    },
+    runs=10,
+)
+
 _MEMORY_PLANS: Final[Mapping[tuple[str, str], Iterable[str]]] = {
     ("register", "partition"): REGISTER_BUGS,
     ("lock", "partition,kill --option ttl_s=1"): LOCK_BUGS,
@@ -137,7 +164,7 @@ They cannot leave or join, so the workload `membership` only tests the list. Tim
     Memory.bugs,
     {bug: plan for plan, bugs in _MEMORY_PLANS.items() for bug in sorted(bugs)},
 )
-TARGETS: Final = {"coordinator": COORDINATOR, "memory": MEMORY}
+TARGETS: Final = {"coordinator": COORDINATOR, "simulated": SIMULATED, "memory": MEMORY}
 
 
 class Search(NamedTuple):
@@ -156,8 +183,8 @@ def search(name: str, bug: str, first_seed: int) -> Search:
     """Do runs of a system until one is invalid."""
     target = TARGETS[name]
     workload, faults = target.plans[bug]
-    run = run_in_virtual_time if target is MEMORY else run_command
-    for number in range(RUNS):
+    run = {"memory": run_in_virtual_time, "simulated": run_simulated}.get(name, run_command)
+    for number in range(target.runs):
         words = f"{target.words} --workload {workload} --nemesis {faults} --option bug={bug}"
         words += f" --time-limit {target.run_s} --seed {first_seed + number}"
         with tempfile.TemporaryDirectory() as folder:
@@ -180,13 +207,23 @@ def run_in_virtual_time(words: Sequence[str], folder: str) -> Sequence[str]:
     return sorted({anomaly.kind for anomaly in summary.anomalies})
 
 
+def run_simulated(words: Sequence[str], folder: str) -> Sequence[str]:
+    """Do the same in this process, with simulated programs."""
+    flags = cli.run.make_context("run", list(words)).params
+    summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent()).summary
+    return sorted({anomaly.kind for anomaly in summary.anomalies})
+
+
 def row(name: str, bug: str) -> str:
     """Search for a bug of a system, and return its row of the table."""
     with ProcessPoolExecutor(JOBS) as pool:
         searches = list(pool.map(partial(search, name, bug), range(0, 100 * SEARCHES, 100)))
     target = TARGETS[name]
     times = [one.seconds for one in searches if one.seconds is not None]
-    median = f"{statistics.median_high(times)} s" if 2 * len(times) > SEARCHES else f"over {RUNS * target.run_s} s"
+    median = f"over {target.runs * target.run_s} s"
+    if 2 * len(times) > SEARCHES:
+        seconds = sorted(times)[SEARCHES // 2]  # searches that found nothing are the longest
+        median = f"{amount(seconds // target.run_s, 'seed')}, {seconds} s" if target is SIMULATED else f"{seconds} s"
     kinds = Counter(kind for one in searches for kind in one.anomalies)
     workload, faults = target.plans[bug]
     named = ", ".join(kind for kind, _ in kinds.most_common(3)) or "none"
@@ -194,11 +231,11 @@ def row(name: str, bug: str) -> str:
     return f"| `{bug}` | {summary} | {workload} | {faults} | {len(times)} of {SEARCHES} | {median} | {named} |"
 
 
-def page(rows: Mapping[str, str]) -> str:
-    """Return the page with these rows, by bug."""
+def page(rows: Mapping[tuple[str, str], str]) -> str:
+    """Return the page with these rows, by target and bug."""
     parts = [HEAD]
     for name, target in TARGETS.items():
-        table = "".join(f"{rows[bug]}\n" for bug in target.plans if bug in rows)
+        table = "".join(f"{rows[name, bug]}\n" for bug in target.plans if (name, bug) in rows)
         parts.append(f"## {name}\n\n{target.about}\n\n{COLUMNS}{table}")
     return "\n".join(parts)
 
@@ -206,12 +243,16 @@ def page(rows: Mapping[str, str]) -> str:
 def main(bugs: Sequence[str]) -> None:
     """Measure these bugs, or without names those that the page lacks."""
     text = PAGE.read_text() if PAGE.exists() else ""
-    rows = {found[1]: found[0] for found in re.finditer(r"^\| `(.+?)` .*", text, re.MULTILINE)}
+    rows = {
+        (part.split()[0], found[1]): found[0]
+        for part in text.split("\n## ")
+        for found in re.finditer(r"^\| `(.+?)` .*", part, re.MULTILINE)
+    }
     for name, target in TARGETS.items():
         for bug in target.plans:
-            if bug in bugs or (not bugs and bug not in rows):
-                rows[bug] = row(name, bug)
-                print(rows[bug], flush=True)
+            if bug in bugs or (not bugs and (name, bug) not in rows):
+                rows[name, bug] = row(name, bug)
+                print(rows[name, bug], flush=True)
                 PAGE.write_text(page(rows))
 
 

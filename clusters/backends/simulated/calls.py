@@ -1,4 +1,4 @@
-"""What simulated processes get from the operating system in place of time, random bytes and flushes."""
+"""What simulated processes get from the operating system in place of time, random bytes and files."""
 
 from __future__ import annotations
 
@@ -7,103 +7,68 @@ import os
 import random
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache
 from threading import get_ident
 from typing import Any, Final
 
-from kingslayer.clusters.backends.simulated.process import PROCESS, File
+from kingslayer.clusters.backends.simulated import files
+from kingslayer.clusters.backends.simulated.clock import EPOCH_S
+from kingslayer.clusters.backends.simulated.files import Replacement
+from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
-FORBIDDEN: Final = frozenset(("socket.connect", "socket.bind", "subprocess.Popen", "os.system"))
+FORBIDDEN: Final = frozenset(
+    (
+        "socket.connect",
+        "socket.bind",
+        "socket.sendto",
+        "subprocess.Popen",
+        "os.system",
+        "os.fork",
+        "_thread.start_new_thread",
+    )
+)
 """Events of sys.audit that would leave the simulation."""
 
-EPOCH_S: Final = 1_700_000_000.0
-"""The time of day at the virtual time 0."""
+
+def _clocks() -> Iterator[tuple[Any, str, Replacement]]:
+    def read(function: str, *which: int) -> str:
+        return "realtime" if function == "time" or which == (time.CLOCK_REALTIME,) else "monotonic"
+
+    for name in ("time", "monotonic", "perf_counter", "clock_gettime"):
+
+        def seconds(process: Process, _: Any, *which: int, name: str = name) -> float:
+            return process.clock.show_s(read(name, *which))
+
+        yield time, name, seconds
+        yield time, f"{name}_ns", lambda *args, seconds=seconds: round(seconds(*args) * 1e9)
+    for name in ("localtime", "gmtime"):
+        yield time, name, lambda _, real, at=None: real(time.time() if at is None else at)
+    yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())
 
 
-class SimulationError(RuntimeError):
-    """A simulated program did something that cannot be simulated."""
+_OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
+    *_clocks(),
+    *files.REPLACEMENTS,
+    (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})")),
+    (os, "urandom", lambda process, _, count: process.random.randbytes(count)),
+    (random, "_urandom", lambda process, _, count: process.random.randbytes(count)),
+    (os, "_exit", lambda process, _, code: process.exit(code)),
+]
 
 
-class _Clocks:
-    """The clocks of a simulation. Outside of its event loop, such as in other threads, the real ones count.
-
-    Args:
-        loop: of the simulation.
-        zero_s: what the harness's monotonic clock shows at the virtual time 0.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, zero_s: float) -> None:
-        self._loop, self._zero_s, self._thread = loop, zero_s, get_ident()
-
-    def monotonic(self) -> float:
+def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callable[..., Any]:
+    def call(*args: Any, **options: Any) -> Any:
         process = PROCESS.get()
-        return self._loop.time() + (self._zero_s if process is None else process.clock_zero_s)
+        return real(*args, **options) if process is None else replacement(process, real, *args, **options)
 
-    def time(self) -> float:
-        return self._loop.time() + EPOCH_S
-
-    def recorder(self, *args: int) -> float:
-        """Return the clock of the history, which must not depend on real time."""
-        return self._loop.time()
-
-    def replacing(
-        self, real: Callable[..., Any], read: Callable[..., float], *, in_ns: bool = False
-    ) -> Callable[..., Any]:
-        """Return a function that reads a clock for code in the simulation, and calls the real function for others."""
-
-        def call(*args: Any) -> Any:
-            if get_ident() != self._thread:
-                return real(*args)
-            return round(read(*args) * 1e9) if in_ns else read(*args)
-
-        return call
+    return call
 
 
-def _random_bytes(real: Callable[[int], bytes]) -> Callable[[int], bytes]:
-    def draw(count: int) -> bytes:
-        process = PROCESS.get()
-        return real(count) if process is None else process.random.randbytes(count)
-
-    return draw
-
-
-def _opening(real: Callable[..., int]) -> Callable[..., int]:
-    def opened(*args: Any, **options: Any) -> int:
-        descriptor = real(*args, **options)
-        if (process := PROCESS.get()) is not None:
-            process.opened[File(descriptor)] = None
-        return descriptor
-
-    return opened
-
-
-def _flushing(real: Callable[[int], None]) -> Callable[[int], None]:
-    """Return a flush that takes no real time. The loop lets virtual time pass instead."""
-
-    def flush(descriptor: int) -> None:
-        if PROCESS.get() is None:
-            real(descriptor)
-
-    return flush
-
-
-def _sleeping(real: Callable[[float], None]) -> Callable[[float], None]:
-    def sleep(seconds: float) -> None:
-        _refuse("time.sleep", (seconds,), forbidden=("time.sleep",))
-        real(seconds)
-
-    return sleep
-
-
-def _exiting(real: Callable[[int], None]) -> Callable[[int], None]:
-    def leave(code: int) -> None:
-        if PROCESS.get() is None:
-            real(code)
-        raise SystemExit(code)
-
-    return leave
+def _in_this_thread(real: Callable[..., Any], read: Callable[[], float]) -> Callable[..., Any]:
+    thread = get_ident()
+    return lambda *args: read() if get_ident() == thread else real(*args)
 
 
 class _Output:
@@ -124,36 +89,36 @@ class _Output:
 
 
 @contextmanager
-def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float) -> Iterator[None]:
-    """Inside the block, give the code in this thread the time of a simulation.
-
-    Simulated processes also get random bytes that replay, and flushes that take no real time.
+def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float, seed: object) -> Iterator[None]:
+    """Inside the block, give the harness in this thread virtual time, and simulated processes their own machines.
 
     Args:
-        loop, zero_s: see _Clocks.
+        loop: of the simulation.
+        zero_s: what the harness's monotonic clock shows at the virtual time 0.
+        seed: for the functions of the module `random`.
     """
     _refuse_once()
-    clocks = _Clocks(loop, zero_s)
-    urandom = _random_bytes(os.urandom)
-    replaced: list[tuple[Any, str, Any]] = [
-        (time, "monotonic", clocks.replacing(time.monotonic, clocks.monotonic)),
-        (time, "monotonic_ns", clocks.replacing(time.monotonic_ns, clocks.monotonic, in_ns=True)),
-        (time, "clock_gettime_ns", clocks.replacing(time.clock_gettime_ns, clocks.recorder, in_ns=True)),
-        (time, "time", clocks.replacing(time.time, clocks.time)),
-        (time, "time_ns", clocks.replacing(time.time_ns, clocks.time, in_ns=True)),
-        (time, "sleep", _sleeping(time.sleep)),
-        (os, "urandom", urandom),
-        (random, "_urandom", urandom),
-        (os, "open", _opening(os.open)),
-        (os, "_exit", _exiting(os._exit)),
-        (sys, "stdout", _Output(sys.stdout)),
-        (os, "fsync", _flushing(os.fsync)),
-        (os, "fdatasync", _flushing(os.fdatasync)),
-    ]
+    of_harness: dict[str, Callable[[], float]] = {
+        "monotonic": lambda: loop.time() + zero_s,
+        "monotonic_ns": lambda: round((loop.time() + zero_s) * 1e9),
+        "clock_gettime_ns": lambda: round(loop.time() * 1e9),  # the history's clock must not depend on real time
+        "time": lambda: loop.time() + EPOCH_S,
+        "time_ns": lambda: round((loop.time() + EPOCH_S) * 1e9),
+    }
     with ExitStack() as stack:
-        for module, name, function in replaced:
+
+        def replace(module: Any, name: str, wrap: Callable[..., Any], *args: Any) -> None:
             stack.callback(setattr, module, name, getattr(module, name))
-            setattr(module, name, function)
+            setattr(module, name, wrap(getattr(module, name), *args))
+
+        for name, read in of_harness.items():
+            replace(time, name, _in_this_thread, read)
+        for module, name, replacement in _OF_PROCESSES:
+            replace(module, name, _in_processes, replacement)
+        for name in ("stdout", "stderr"):
+            replace(sys, name, _Output)
+        stack.callback(random.setstate, random.getstate())
+        random.seed(f"{seed} {loop.time()}")
         yield
 
 
@@ -162,6 +127,6 @@ def _refuse_once() -> None:
     sys.addaudithook(_refuse)  # it stays until this process ends
 
 
-def _refuse(event: str, args: tuple[Any, ...], forbidden: Collection[str] = FORBIDDEN) -> None:
-    if event in forbidden and PROCESS.get() is not None:
-        raise SimulationError(f"a simulated program called {event}{args}: it must use asyncio")
+def _refuse(event: str, _: tuple[Any, ...]) -> None:
+    if event in FORBIDDEN and (process := PROCESS.get()) is not None:
+        process.refuse(event)

@@ -1,11 +1,9 @@
-"""An event loop whose time passes only while nobody can go on, with simulated processes on it."""
+"""The event loop of a simulation: what simulated processes get in place of connections, threads and signals."""
 
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import errno
-import selectors
 import time
 from collections.abc import Callable, Coroutine
 from contextvars import Context
@@ -16,30 +14,15 @@ from typing import Any, Final
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
 from kingslayer.clusters.backends.simulated.process import PROCESS, Call, Process
+from kingslayer.clusters.backends.simulated.scheduler import VirtualTimeLoop
 
-FLUSH_S: Final = (0.001, 0.004)
-"""How long work in another thread takes, such as a flush of the disk: between these limits."""
-
-TURNS: Final = 50
-"""The loop looks for signals once in so many turns. That takes longer than most turns."""
-
-
-class _Selector(selectors.DefaultSelector):
-    """Jumps to the next timer instead of waiting for it."""
-
-    now_s = 1000.0
-    _turns = 0
-
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        if timeout is None:
-            return super().select()  # only something outside can go on, such as a signal
-        self.now_s += max(timeout, 0)
-        self._turns += 1
-        return [] if self._turns % TURNS else super().select(0)
+STEPS_S: Final = (0.0002, 0.001, 0.002, 0.004)
+"""Each run draws one of these. Data travel for one or two steps, and a flush takes up to three. What arrives in the
+same step comes together, as it does for a busy server."""
 
 
-class SimulatedLoop(asyncio.SelectorEventLoop):
-    """asyncio's own loop with another clock and another network.
+class SimulatedLoop(VirtualTimeLoop):
+    """An event loop with another clock and another network.
 
     Args:
         seed: of all delays.
@@ -51,54 +34,30 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
     """
 
     def __init__(self, seed: object = 0) -> None:
-        self._virtual = _Selector()
-        super().__init__(self._virtual)
+        super().__init__()
         self.seed = seed
         self.links: tcp.Links | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
+        self._step_s = self.random.choice(STEPS_S)
         self._ports = count(tcp.FIRST_PORT)
         self._zero_s = time.monotonic() - self.time()
-
-    def time(self) -> float:
-        return self._virtual.now_s
+        self._nobody = Context()
 
     def run_forever(self) -> None:
-        with simulated_calls(self, self._zero_s):
+        with simulated_calls(self, self._zero_s, self.seed):
             super().run_forever()
 
-    # Calls. Those of a simulated process are made only while it lives and is not paused.
-
-    def call_soon(  # type: ignore[override]  # typeshed's newer form says no more here
-        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
-    ) -> asyncio.Handle:
-        context = contextvars.copy_context() if context is None else context
-        process = context.get(PROCESS)
-        if process is None:
-            return super().call_soon(callback, *args, context=context)
-        call = Call(process, context, callback, args, is_timer=False)
-        call.handle = super().call_soon(call, context=Context())
-        return call.handle
-
-    def call_at(  # type: ignore[override]
-        self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        context = contextvars.copy_context() if context is None else context
-        process = context.get(PROCESS)
-        if process is None:
-            return super().call_at(when, callback, *args, context=context)
-        call = Call(process, context, callback, args, is_timer=True)
-        call.handle = handle = super().call_at(when, call, context=Context())
-        return handle
+    def soon_after(self, time_s: float, steps: int = 2) -> float:
+        """Return one of the next steps after a time."""
+        return (int(time_s / self._step_s + 0.5) + 1 + int(self.random.random() * steps)) * self._step_s
 
     def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
         """Call something that belongs to no process, such as the arrival of data."""
-        super().call_at(when, callback, *args, context=Context())
+        self.call_at(when, callback, *args, context=self._nobody)
 
     def in_process(self, process: Process | None, callback: Callable[..., Any], *args: Any) -> None:
         """Call something in a process; None is the harness."""
-        context = Context()
-        context.run(PROCESS.set, process)
-        self.call_soon(callback, *args, context=context)
+        self.add(Call(callback, args, self._nobody if process is None else process.context, None))
 
     def create_task(self, work: Coroutine[Any, Any, Any], **options: Any) -> asyncio.Task[Any]:  # type: ignore[override]
         task = super().create_task(work, **options)
@@ -126,10 +85,10 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
 
     def run_in_executor(self, executor: Any, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
         """Do work of a process after some time, without a thread."""
-        if PROCESS.get() is None:
+        if (process := PROCESS.get()) is None:
             return super().run_in_executor(executor, work, *args)
         done = self.create_future()
-        self.call_later(self.random.uniform(*FLUSH_S), _do, done, work, args)
+        self.call_at(self.soon_after(self.time() + process.storage.delay_s, 3), _do, process, done, work, args)
         return done
 
     def add_signal_handler(self, number: int, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
@@ -139,7 +98,8 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
             process.handlers[number] = lambda: callback(*args)
 
 
-def _do(done: asyncio.Future[Any], work: Callable[..., Any], args: Any) -> None:
+def _do(process: Process, done: asyncio.Future[Any], work: Callable[..., Any], args: Any) -> None:
+    process.is_in_thread = True
     try:
         result = work(*args)
     except Exception as error:
@@ -148,3 +108,5 @@ def _do(done: asyncio.Future[Any], work: Callable[..., Any], args: Any) -> None:
     else:
         if not done.cancelled():
             done.set_result(result)
+    finally:
+        process.is_in_thread = False

@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import os
+import sys
+import time
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from contextvars import Context, ContextVar
+from datetime import datetime
+from os import close  # the real one, also while calls.py replaces it
 from random import Random
-from typing import Any, Final, Protocol
+from types import FrameType
+from typing import Any, Final, NoReturn, Protocol
+
+from kingslayer.clusters.backends.simulated.clock import Clock
+from kingslayer.clusters.backends.simulated.storage import Storage
 
 PROCESS: Final[ContextVar[Process | None]] = ContextVar("simulated process", default=None)
 """The process whose code runs now; None outside of all simulated processes."""
+
+_REAL_CLOCKS: Final = frozenset(
+    (datetime.now, datetime.utcnow, time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter)
+)
 
 FAILED: Final = 1
 """The exit code of a program that ends with an exception."""
@@ -25,72 +36,91 @@ class Opened(Protocol):
     def close(self) -> None: ...
 
 
+class Machine(Protocol):
+    """Where a process runs."""
+
+    ip: str
+
+    def log(self, line: str) -> None:
+        """Take a line that the program has printed."""
+
+    def ended(self, code: int) -> None:
+        """Take the exit code of a program that has ended by itself."""
+
+    def misused(self, what: str) -> None:
+        """Take a sentence about a call that cannot be simulated."""
+
+
+class Loop(Protocol):
+    """What processes need of the event loop; see loop.SimulatedLoop."""
+
+    def time(self) -> float: ...
+    def add(self, call: Call) -> None: ...
+    def add_first(self, calls: Sequence[Call]) -> None: ...
+    def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None: ...
+
+
+class SimulationError(RuntimeError):
+    """A simulated program did something that cannot be simulated."""
+
+
 class Call:
-    """A call that the event loop makes for a process, if the process still lives then.
+    """A call that the event loop makes: at the time `at_s`, or at once if that is None. It is its own handle."""
 
-    Args:
-        process: for which it is made.
-        context: in which it is made.
-        callback, args: what is called.
-        is_timer: it is made at a certain time, and not at once.
-    """
+    __slots__ = ("args", "at_s", "callback", "context", "is_cancelled")
 
-    __slots__ = ("args", "callback", "context", "handle", "is_timer", "process")
+    def __init__(self, callback: Callable[..., Any], args: Sequence[Any], context: Context, at_s: float | None) -> None:
+        self.callback, self.args = callback, args
+        self.context, self.at_s = context, at_s
+        self.is_cancelled = False
 
-    def __init__(
-        self, process: Process, context: Context, callback: Callable[..., Any], args: Sequence[Any], *, is_timer: bool
-    ) -> None:
-        self.process, self.context, self.callback, self.args, self.is_timer = process, context, callback, args, is_timer
-        self.handle: asyncio.Handle | None = None
+    def cancel(self) -> None:
+        self.is_cancelled = True
 
-    def __call__(self) -> None:
-        if self.process.is_paused:
-            self.process.waiting.append(self)
-        elif self.process.is_alive or not self.is_timer:  # tasks of a dead process may end, but nobody notices
-            try:
-                self.context.run(self.callback, *self.args)
-            except Exception:
-                self.process.log(traceback.format_exc())
+    def cancelled(self) -> bool:
+        return self.is_cancelled
+
+    def when(self) -> float | None:
+        return self.at_s
 
 
 class Process:
     """A process.
 
     Args:
-        ip: the address of its machine.
-        seed: of its random choices and of its clock.
-        log: receives each line that the program prints, and tracebacks.
-        ended: called with the exit code when the program ends by itself.
+        loop: of the simulation.
+        machine, clock, storage: where it runs.
+        seed: of its random choices.
 
     Attributes:
-        is_alive, is_paused: its state.
-        waiting: the calls that came while it was paused.
+        context: in which its code runs.
+        is_watched: calls of real clocks are looked for. That takes time.
+        is_in_thread: the code that runs now stands for another thread.
         opened: its connections and files.
         listening: by port, what listens there.
         handlers: by number, what handles a signal.
         random: for what the program gets from the operating system as random.
-        clock_zero_s: what its monotonic clock shows at the virtual time 0.
     """
 
-    def __init__(self, ip: str, seed: object, log: Callable[[str], None], ended: Callable[[int], None]) -> None:
-        self.ip = ip
+    def __init__(self, loop: Loop, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
+        self.ip, self.clock, self.storage = machine.ip, clock, storage
+        self.context = Context()
+        self.context.run(PROCESS.set, self)
         self.is_alive = True
-        self.is_paused = False
-        self.waiting: list[Call] = []
+        self.is_watched = self.is_in_thread = False
         self.opened: dict[Opened, None] = {}  # in their order, so that a run replays exactly
         self.listening: dict[int, Any] = {}
         self.handlers: dict[int, Callable[[], object]] = {}
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
-        self.clock_zero_s = self.random.uniform(0, 1e6)
-        self._log = log
-        self._ended = ended
+        self._loop, self._machine = loop, machine
+        self._stops = 0
+        self._waiting: list[Call] = []
+        self._printed = ""
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
     def start(self, program: Coroutine[Any, Any, int | None]) -> None:
         """Run a program. It returns its exit code; None is 0."""
-        context = contextvars.copy_context()
-        context.run(PROCESS.set, self)
-        asyncio.get_running_loop().create_task(self._main(program), context=context)
+        asyncio.get_running_loop().create_task(self._main(program), context=self.context.copy())
 
     async def _main(self, program: Coroutine[Any, Any, int | None]) -> None:
         try:
@@ -101,13 +131,63 @@ class Process:
             self.log(traceback.format_exc())
             code = FAILED
         if self.is_alive:
-            self.end()
-            self._ended(code)
+            self._machine.ended(code)
+
+    def run(self, call: Call) -> None:
+        """Make a call now, later or never. The tasks of a dead process may end, but nobody notices."""
+        if self._stops and self.is_alive:
+            self._waiting.append(call)
+        elif self.is_alive or call.at_s is None:
+            try:
+                if self.is_watched:
+                    self._watch(call)
+                else:
+                    call.context.run(call.callback, *call.args)
+            except SystemExit as error:
+                if self.is_alive:
+                    self._machine.ended(error.code if isinstance(error.code, int) else FAILED)
+            except (Exception, asyncio.CancelledError):
+                self.log(traceback.format_exc())
+
+    def _watch(self, call: Call) -> None:
+        """Make a call, and refuse the clocks that cannot be replaced: methods of C types, and early imports."""
+
+        def look(frame: FrameType, event: str, function: Any) -> None:
+            if event == "c_call" and function in _REAL_CLOCKS:
+                self.refuse(f"{function.__qualname__}() at {frame.f_code.co_filename}:{frame.f_lineno}, a real clock")
+
+        before = sys.getprofile()
+        sys.setprofile(look)
+        try:
+            call.context.run(call.callback, *call.args)
+        finally:
+            sys.setprofile(before)
+
+    def refuse(self, call: str) -> NoReturn:
+        """End the run because of a call that would leave the simulation, even if the program catches the error."""
+        what = f"a simulated program called {call}"
+        self._machine.misused(what)
+        raise SimulationError(what)
+
+    def exit(self, code: int) -> NoReturn:
+        """End by itself, at once."""
+        if self.is_alive:
+            self._machine.ended(code)
+        raise asyncio.CancelledError
+
+    def wait_for_disk(self) -> None:
+        """Let a slow flush block the process after this call. Work in a thread has waited before it began."""
+        if self.storage.delay_s:
+            self.storage.delayed += 1
+            if not self.is_in_thread:
+                self.stop()
+                self._loop.outside(self._loop.time() + self.storage.delay_s, self.resume)
 
     def log(self, text: str) -> None:
         """Add text to the log of the process."""
-        if self.is_alive and (text := text.removesuffix("\n")):
-            self._log(text)
+        *lines, self._printed = (self._printed + text).split("\n")
+        for line in lines if self.is_alive else ():
+            self._machine.log(line)
 
     def own(self, task: asyncio.Task[Any]) -> None:
         """Take note of a task that runs in this process."""
@@ -119,26 +199,25 @@ class Process:
         """Let the program handle a signal. Return False if it does not."""
         handler = self.handlers.get(number)
         if handler is not None:
-            context = contextvars.copy_context()
-            context.run(PROCESS.set, self)
-            asyncio.get_running_loop().call_soon(handler, context=context)
+            self._loop.add(Call(handler, (), self.context, None))
         return handler is not None
 
+    def stop(self) -> None:
+        """Make no calls until `resume` was called as often."""
+        self._stops += 1
+
     def resume(self) -> None:
-        """Go on after a pause."""
-        self.is_paused = False
-        waiting, self.waiting = self.waiting, []
-        loop = asyncio.get_running_loop()
-        for call in waiting:
-            if call.handle is None or not call.handle.cancelled():
-                loop.call_soon(call, context=Context())
+        """Go on. The calls that have waited come before all others, so that data stay in order."""
+        self._stops -= 1
+        waiting, self._waiting = self._waiting, []
+        self._loop.add_first(waiting)
 
     def end(self) -> None:
         """End at once, as with SIGKILL."""
-        self.is_alive = self.is_paused = False
-        self.waiting.clear()
+        self.is_alive = False
+        self.resume()  # its tasks must end now, and not when the garbage collector finds them
         self.listening.clear()
-        for each in [*self.opened]:
+        for each in reversed([*self.opened]):  # a file object before its descriptor
             each.close()
         self.opened.clear()
         for task in [*self._tasks]:
@@ -156,7 +235,7 @@ class File:
         """Close it, if it is still open."""
         with suppress(OSError):
             if self._look() == self._identity:
-                os.close(self._descriptor)
+                close(self._descriptor)
 
     def _look(self) -> tuple[int, int]:
         found = os.fstat(self._descriptor)

@@ -17,8 +17,8 @@ Program = Callable[[Sequence[str], Mapping[str, str]], Coroutine[Any, Any, int |
 """Runs a program. It takes its arguments and its environment, and returns the exit code."""
 
 
-def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str]] | None:
-    """Return the program of a command line, and its arguments; None if this is no command of Python.
+def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str]]:
+    """Return the program of a command line, and its arguments.
 
     Args:
         argv: such as ["python3", "server.py", "--port=80"] or ["python3", "-m", "server"].
@@ -27,7 +27,7 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str]] | None:
         ContractError: the program cannot be simulated.
     """
     if not Path(argv[0]).name.startswith("python") or len(argv) < 2:
-        return None
+        raise ContractError(f"{argv[0]} cannot be simulated: it is no program of Python", "use another --backend")
     is_module = argv[1] == "-m"
     name, arguments = (argv[2], argv[3:]) if is_module else (argv[1], argv[2:])
     if is_module:

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import Any, Final, Protocol
 
+from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
-DELAY_S: Final = (0.00005, 0.0005)
-"""How long data travel: between these limits."""
-APART_S: Final = 1e-6
-AGAIN_S: Final = 0.2
-"""Data that were lost are sent again at most this long after the link works again."""
 BUFFER_BYTES_MAX: Final = 1 << 16
 """A program is asked to pause when more than this has not arrived yet."""
 FIRST_PORT: Final = 32768
@@ -28,6 +24,7 @@ class Loop(Protocol):
     random: Random
 
     def time(self) -> float: ...
+    def soon_after(self, time_s: float) -> float: ...
     def next_port(self) -> int: ...
     def call_soon(self, callback: Callable[..., Any], *args: Any) -> object: ...
     def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None: ...
@@ -35,13 +32,10 @@ class Loop(Protocol):
 
 
 class Links(Protocol):
-    """The network between the machines."""
+    """The network between the machines: its links by source and target, and the running processes by address."""
 
-    def process(self, ip: str) -> Process | None:
-        """Return the process that runs on a machine; None if there is none, or no such machine."""
-
-    def is_open(self, source: str, target: str) -> bool:
-        """Return whether packets arrive. The address of the harness is empty."""
+    links: defaultdict[tuple[str, str], Link]
+    processes: dict[str, Process]
 
     def when_changed(self, call: Callable[[], None]) -> None:
         """Call something once, as soon as a link or a machine has changed."""
@@ -51,18 +45,18 @@ class Pipe:
     """One direction of a connection."""
 
     def __init__(self, loop: Loop, links: Links, source: str, target: str) -> None:
-        self._loop, self._links, self._source, self._target = loop, links, source, target
+        self._loop, self._links, self._link = loop, links, links.links[source, target]
         self._latest_s = 0.0
         self._held: deque[Callable[[], None]] = deque()
 
     @property
     def is_open(self) -> bool:
-        return self._links.is_open(self._source, self._target)
+        return not self._link.is_cut
 
-    def send(self, arrive: Callable[[], None]) -> None:
-        """Let something arrive at the other end, after all that was sent before."""
-        # Of two timers with the same time, either may come first.
-        self._latest_s = max(self._latest_s + APART_S, self._loop.time() + self._loop.random.uniform(*DELAY_S))
+    def send(self, arrive: Callable[[], None], size: int = 0) -> None:
+        """Let something of `size` bytes arrive at the other end, after all that was sent before."""
+        at_s = self._link.tcp_arrival_s(self._loop.time(), size) if self._link.effects else self._loop.time()
+        self._latest_s = max(self._latest_s, self._loop.soon_after(at_s))
         self._loop.outside(self._latest_s, self._arrive, arrive)
 
     def _arrive(self, arrive: Callable[[], None]) -> None:
@@ -122,7 +116,7 @@ class End(asyncio.Transport):
         if self._is_closing or not data:
             return
         self._sent += len(data)
-        self.out.send(partial(self.peer.receive, bytes(data)))
+        self.out.send(partial(self.peer.receive, bytes(data)), len(data))
         if self.silence_s and not self._is_checked:
             self._is_checked = True
             self._loop.outside(self._loop.time() + self.silence_s, self._check_arrival, self._sent)
@@ -283,16 +277,16 @@ async def connect(loop: Loop, links: Links, factory: Callable[[], Any], ip: str,
         ConnectionRefusedError: nothing listens there.
     """
     process = PROCESS.get()
-    own = "" if process is None else process.ip
-    await asyncio.sleep(loop.random.uniform(*DELAY_S))
-    while not (links.is_open(own, ip) and links.is_open(ip, own)):
+    own = CLIENTS if process is None else process.ip
+    await asyncio.sleep(loop.soon_after(loop.time()) - loop.time())
+    while links.links[own, ip].is_cut or links.links[ip, own].is_cut:
         changed = asyncio.Event()
         links.when_changed(changed.set)
         await changed.wait()
         await asyncio.sleep(loop.random.uniform(0, AGAIN_S))
-    server = links.process(ip)
+    server = links.processes.get(ip)
     accept = None if server is None else server.listening.get(port)
-    if server is None or accept is None:
+    if server is None or accept is None or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
     here, there = (own, loop.next_port()), (ip, port)
     client_end = End(loop, process, here, there, Pipe(loop, links, own, ip))

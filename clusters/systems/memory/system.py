@@ -63,6 +63,7 @@ class Memory:
     summary = "a coordinator in this process, correct or with a bug (--option bug=NAME); it needs no cluster"
     versions: ClassVar = ("1",)
     backends: Sequence[str] = ("memory",)
+    has_programs = False
     options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS)}
     bugs: ClassVar[Mapping[str, str]] = {name: summary(bug) for name, bug in BUGS.items()}
     bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {

@@ -90,7 +90,7 @@ def test_wipe_makes_it_as_new() -> None:
         node = nodes[0]
         await node.start(["server", "--flag"])
         await node.links.cut([nodes[1].ip])
-        assert await node.read("server.log") == b"start 1: server --flag\n"
+        assert (await node.read("server.log")).endswith(b" start 1: server --flag\n")
         assert await node.read("server.log", tail_bytes=5) == b"flag\n"
         assert await node.read("server.log", tail_bytes=0) == b""
         await node.wipe()

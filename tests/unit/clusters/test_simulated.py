@@ -15,38 +15,32 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode
+from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.process import File
+from kingslayer.errors import ContractError
 from kingslayer.harness.interrupt import run
 
 ECHO = """
-import asyncio, subprocess, time
+import asyncio
 
 async def answer(reader, writer):
     while line := await reader.readline():
         writer.write(line)
 
 async def simulated(arguments, environment):
-    print("began at", time.monotonic())
-    if "sleep" in arguments:
-        time.sleep(1)
-    if "process" in arguments:
-        subprocess.run(["true"])
-    if "exit" in arguments:
-        return 7
     async with await asyncio.start_server(answer, "192.0.2.1", 80) as server:
         await server.serve_forever()
 """
 KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
 
 
-def on_nodes(folder: Path, work: Callable[[list[MemoryNode]], Awaitable[Any]]) -> Any:
+def on_nodes(folder: Path, work: Callable[[list[SimulatedNode]], Awaitable[Any]]) -> Any:
     """Do something with two nodes. The first one echoes lines at port 80."""
     (program := folder / "echo.py").write_text(ECHO)
 
     async def whole() -> Any:
-        backend = MemoryBackend("1f")
+        backend = SimulatedBackend("1f")
         nodes: list[Any] = await backend.up(["n1", "n2"], [program])
         try:
             await nodes[0].start(["python3", str(program)])
@@ -67,18 +61,17 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_data_arrive_in_order_after_a_partition(tmp_path: Path) -> None:
     """They wait while the link is cut, and the clients' clock is virtual."""
 
-    async def work(nodes: list[MemoryNode]) -> float:
+    async def work(nodes: list[SimulatedNode]) -> float:
         reader, writer = await asyncio.open_connection("192.0.2.1", 80)
         lines = [b"%d\n" % number for number in range(100)]
         for line in lines:
             writer.write(line)
         assert [await reader.readline() for _ in lines] == lines
-        nodes[0].network.nodes["192.0.2.1"].sources = frozenset([""])
+        await nodes[0].packets.shape_clients("", {"from-clients": {"loss": 1}})
         writer.write(b"late\n")
         begin_s = asyncio.get_running_loop().time()
         await asyncio.sleep(100)
-        nodes[0].sources = frozenset()
-        nodes[0].network.touch()
+        await nodes[0].packets.shape_clients("", {})
         assert await reader.readline() == b"late\n"
         writer.close()
         return asyncio.get_running_loop().time() - begin_s
@@ -91,7 +84,7 @@ def test_data_arrive_in_order_after_a_partition(tmp_path: Path) -> None:
 def test_a_paused_process_answers_later_and_a_killed_one_never(tmp_path: Path) -> None:
     """The connections of a killed process end, and nothing listens any more."""
 
-    async def work(nodes: list[MemoryNode]) -> None:
+    async def work(nodes: list[SimulatedNode]) -> None:
         reader, writer = await asyncio.open_connection("192.0.2.1", 80)
         await nodes[0].signal(signal.SIGSTOP)
         writer.write(b"1\n")
@@ -120,21 +113,102 @@ def test_a_process_closes_only_its_own_files(tmp_path: Path) -> None:
     os.close(other)  # it is still open
 
 
-@pytest.mark.parametrize(
-    ("argument", "said", "code"),
-    [("sleep", "called time.sleep", 1), ("process", "called subprocess.Popen", 1), ("exit", "began at", 7)],
-)
-def test_a_program_that_ends_by_itself(argument: str, said: str, code: int, tmp_path: Path) -> None:
-    """Its log names a call that would leave the simulation."""
+async def does(node: SimulatedNode, *lines: str) -> list[str]:
+    """Start a program with these lines, in which `path` is a file. Return what it prints within a second."""
+    program = Path(node.folder).with_suffix(".py")
+    head = "import asyncio, datetime, os, socket, subprocess, time\nasync def simulated(words, _):\n  path, = words"
+    program.write_text("\n  ".join([head, *lines]))
+    await node.start(["python3", str(program), f"{node.folder}/data"])
+    known = await node.size("server.log")
+    await asyncio.sleep(1)
+    return (await node.read("server.log", offset=known)).decode().splitlines()
 
-    async def work(nodes: list[MemoryNode]) -> None:
-        await nodes[1].start(["python3", str(tmp_path / "echo.py"), argument])
-        await asyncio.sleep(1)
-        assert await nodes[1].state() == "dead"
-        assert [end.code for end in await nodes[1].ends()] == [code]
-        assert said in (await nodes[1].read("server.log")).decode()
+
+@pytest.mark.parametrize("line", ["return 7", "os._exit(7)", "raise SystemExit(7)"])
+def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
+    """Its node knows what it printed, and its exit code."""
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        assert await does(nodes[1], "print('a', 1)", line) == ["a 1"]
+        assert (await nodes[1].state(), [end.code for end in await nodes[1].ends()]) == ("dead", [7])
 
     on_nodes(tmp_path, work)
+
+
+@pytest.mark.parametrize(
+    ("line", "named"),
+    [
+        ("time.sleep(1)", "time.sleep"),
+        ("subprocess.run(['true'])", "subprocess.Popen"),
+        ("with socket.socket() as real: real.connect(('127.0.0.1', 1))", "socket.connect"),
+        ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4"),
+    ],
+)
+def test_a_call_that_leaves_the_simulation_is_an_error(line: str, named: str, tmp_path: Path) -> None:
+    """The error names the call, and the server is not accused of a crash."""
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        await does(nodes[1], line)
+        assert await nodes[1].ends() == []
+        await asyncio.wait_for(nodes[1].lost(), 1)
+
+    with pytest.raises(ContractError, match=f"n2: a simulated program called {named}"):
+        on_nodes(tmp_path, work)
+
+
+@pytest.mark.parametrize(("fault", "left"), [("kill", "Fwritten"), ("power", "flushed")])
+def test_only_flushed_data_survive_a_power_cut(fault: str, left: str, tmp_path: Path) -> None:
+    """A kill keeps what was written, but neither what is in a buffer nor what a `finally` block would write."""
+
+    async def work(nodes: list[SimulatedNode]) -> str:
+        flushed = "file = open(path, 'w'); file.write('flushed'); file.flush(); os.fsync(file)"
+        written = (
+            "os.pwrite(file.fileno(), b'F', 0); file.truncate(1); file.seek(1); file.write('written'); file.flush()"
+        )
+        await does(
+            nodes[1],
+            flushed,
+            written,
+            "file.write('buffered')",
+            "try: await asyncio.sleep(9)",
+            "finally: open(path, 'w')",
+        )
+        await (nodes[1].disk.cut_power() if fault == "power" else nodes[1].signal(signal.SIGKILL))
+        await asyncio.sleep(1)
+        return Path(nodes[1].folder, "data").read_text()
+
+    assert on_nodes(tmp_path, work) == left
+
+
+def test_programs_feel_faults_of_disks_and_clocks(tmp_path: Path) -> None:
+    """A full disk refuses writes, a slow one blocks the process, and a clock drifts."""
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        node, timed = nodes[1], "at = time.time(); {}; await asyncio.sleep(0.1); print(round(time.time() - at, 3))"
+        await node.disk.fail("full")
+        assert "No space left" in (await does(node, "open(path, 'wb', 0).write(b'x')"))[-1]
+        await node.flush_delay.set(500)
+        assert await does(node, timed.format("os.fsync(open(path, 'wb', 0))")) == ["0.5"]
+        await node.clock.skew([(100, 0, 0.5)], ["realtime"])
+        assert await does(node, timed.format("pass")) == ["0.15"]
+
+    on_nodes(tmp_path, work)
+
+
+def test_a_bad_link_delays_a_connection_and_loses_none_of_its_data(tmp_path: Path) -> None:
+    """TCP hides that packets are lost, doubled and reordered."""
+
+    async def work(nodes: list[SimulatedNode]) -> float:
+        effects = {"delay_ms": 50, "loss": 0.3, "duplicate": 0.3, "reorder": 0.3}
+        await nodes[0].packets.shape_clients("", {"to-clients": effects})
+        reader, writer = await asyncio.open_connection("192.0.2.1", 80)
+        data, begin_s = b"".join(b"%d\n" % number for number in range(100)), time.monotonic()
+        writer.write(data)
+        assert await reader.readexactly(len(data)) == data
+        writer.close()
+        return time.monotonic() - begin_s
+
+    assert on_nodes(tmp_path, work) > 0.25
 
 
 def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
@@ -142,7 +216,7 @@ def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
     digests = set()
     for number in "12":
         words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
-        short = "--time-limit 3 --interval 1 --rate 50"
+        short = "--time-limit 10 --interval 1 --rate 50"
         environment = os.environ | {"PYTHONHASHSEED": number}
         argv = [KINGSLAYER, *words.split(), *short.split(), "--store", str(tmp_path / number)]
         subprocess.run(argv, env=environment, capture_output=True, check=True)

@@ -1,0 +1,168 @@
+"""The backend `memory` for systems whose servers are programs: each node is a simulated machine."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+import signal
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from kingslayer.clusters.backends.active_runs import ActiveRun
+from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode, Network
+from kingslayer.clusters.backends.simulated.clock import Clock
+from kingslayer.clusters.backends.simulated.disk import Disk
+from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
+from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, Link
+from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.clusters.backends.simulated.programs import program_of
+from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.errors import ContractError, UsageError
+from kingslayer.nodes import Node, ServerEnd
+from kingslayer.parts import Probes
+
+_log = logging.getLogger(__name__)
+
+
+class SimulatedNetwork(Network):
+    """Implements tcp.Links."""
+
+    def __init__(self, loop: SimulatedLoop) -> None:
+        super().__init__()
+        self.loop = loop
+        self.links: defaultdict[tuple[str, str], Link] = defaultdict(lambda: Link(loop.random))
+        self.processes: dict[str, Process] = {}
+        self._calls: list[Callable[[], None]] = []
+
+    def when_changed(self, call: Callable[[], None]) -> None:
+        self._calls.append(call)
+
+    def touch(self) -> None:
+        super().touch()
+        calls, self._calls = self._calls, []
+        for call in calls:
+            call()
+
+
+class SimulatedNode(MemoryNode):
+    """A machine with clocks, a disk and links. Its server is a simulated process."""
+
+    def __init__(self, network: SimulatedNetwork, name: str, ip: str, folder: Path) -> None:
+        super().__init__(network, name, ip)
+        self.folder = str(folder)
+        self._loop, self._processes = network.loop, network.processes
+        self._ends: list[tuple[float, int]] = []
+        self._misuse: asyncio.Future[str] = self._loop.create_future()
+        self._storage = Storage()
+        self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
+        boot_s = self._loop.random.uniform(0, 1e6)
+        self.clock = Clock(self._loop.time, boot_s, lambda: self._process.context if self._process else None)
+        tester = self._new_process()
+        self.disk = self.flush_delay = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
+
+    @property
+    def _process(self) -> Process | None:
+        return self._processes.get(self.ip)
+
+    def _new_process(self) -> Process:
+        return Process(self._loop, self, self.clock, self._storage, f"{self._loop.seed} {self.name} {self.starts}")
+
+    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
+        program, arguments = program_of(argv)
+        await super().start(argv, env=env, log=log)
+        Path(self.folder).mkdir(exist_ok=True)
+        process = self._processes[self.ip] = self._new_process()
+        process.is_watched = not program.__module__.startswith("kingslayer.")
+        process.start(program(arguments, env or {}))
+        return self.starts
+
+    async def signal(self, number: int) -> None:
+        if number == signal.SIGCONT or not (self._process and self._process.signal(number)):
+            await super().signal(number)
+
+    async def run(self, argv: Sequence[str], *, timeout_s: float = 10.0) -> tuple[int, str]:
+        """Delete a folder, or answer like a shell that does not know the command."""
+        if [*argv[:2]] != ["rm", "-rf"]:
+            return await super().run(argv)
+        shutil.rmtree(argv[2], ignore_errors=True)
+        return 0, ""
+
+    async def wipe(self) -> None:
+        await super().wipe()
+        self._ends.clear()
+        self._storage.flush_all()
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+    async def ends(self) -> Sequence[ServerEnd]:
+        return [ServerEnd(round((self._loop.time() - end_s) * 1e9), code) for end_s, code in self._ends]
+
+    async def condition(self) -> Mapping[str, Sequence[str]]:
+        shaped = [(await each()).links for each in (self.packets.shaped, self.packets.shaped_clients)]
+        return {**await super().condition(), "rules": [*await self.links.dropped(), *shaped[0], *shaped[1]]}
+
+    async def lost(self) -> NoReturn:
+        hint = "use asyncio, and time.time() or time.monotonic(); see docs/how-to-simulate.md"
+        raise ContractError(await asyncio.shield(self._misuse), hint)
+
+    def ended(self, code: int) -> None:
+        """See process.Machine. An end because of a refused call is no crash of the system."""
+        if not self._misuse.done():
+            self._ends.append((self._loop.time(), code))
+        self._become("dead")
+
+    def misused(self, what: str) -> None:
+        """See process.Machine. It is also logged, because during the boot nobody waits for `lost`."""
+        if not self._misuse.done():
+            self._misuse.set_result(f"{self.name}: {what}")
+            self._loop.in_process(None, _log.warning, self._misuse.result())
+
+    def _become(self, state: str) -> None:
+        if self._process and state == "dead":
+            self._processes.pop(self.ip).end()
+        elif self._process and state != self._state:
+            self._process.stop() if state == "paused" else self._process.resume()
+        super()._become(state)
+
+
+@dataclass
+class _Harness:
+    """Implements kingslayer.parts.Endpoint."""
+
+    ip: str
+    probes: Probes
+
+
+class SimulatedBackend(MemoryBackend):
+    """Implements kingslayer.protocols.Backend with simulated machines."""
+
+    _network: SimulatedNetwork
+    _files: ActiveRun | None = None
+
+    def __init__(self, run_id: str) -> None:
+        super().__init__(run_id)
+        self._run_id = run_id
+        for part in ("packets", "clock", "disk", "flush_delay"):
+            del self.lacks[part]
+
+    async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
+        if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
+            hint = 'in pytest, leave out --cluster-backend=memory and call run_workload(backend="memory")'
+            raise UsageError("simulated programs need a run of their own", hint)
+        self._files = self._files or ActiveRun(self._run_id)
+        loop.links = self._network = SimulatedNetwork(loop)
+        self.harness = _Harness(CLIENTS, Interface(CLIENTS, self._network.links, self._network.touch))
+        return await super().up(names, paths, parts)
+
+    def _node(self, name: str, ip: str) -> MemoryNode:
+        assert self._files is not None
+        return SimulatedNode(self._network, name, ip, self._files.nodes / name)
+
+    async def down(self) -> None:
+        await super().down()
+        if self._files is not None:
+            self._files.end()
+            self._files = None

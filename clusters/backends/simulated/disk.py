@@ -1,0 +1,65 @@
+"""The disk of a simulated machine, as faults see it. A process of its own tests it, with the calls that servers use."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.parts import PowerCut, WriteTest
+
+_DATA: Final = b"x" * 100
+
+
+class Disk:
+    """Implements kingslayer.parts.Disk and FlushDelay.
+
+    Args:
+        tester: a process on the machine.
+        file: that it may write.
+        kill: ends the server.
+    """
+
+    def __init__(self, tester: Process, file: Path, kill: Callable[[], None]) -> None:
+        self._tester, self._storage, self._file, self._kill = tester, tester.storage, file, kill
+
+    async def cut_power(self) -> PowerCut:
+        self._kill()
+        self._tester.context.run(self._write)
+        self._storage.lose_unflushed()
+        size = self._file.stat().st_size
+        return PowerCut(len(_DATA), min(size, len(_DATA)), len(_DATA), max(0, size - len(_DATA)))
+
+    async def fail(self, how: str) -> None:
+        self._storage.error = errno.ENOSPC if how == "full" else errno.EROFS
+
+    async def mend(self) -> None:
+        self._storage.error = 0
+
+    async def test_write(self) -> WriteTest:
+        loop = asyncio.get_running_loop()
+        start_s = loop.time()
+        try:
+            await self._tester.context.run(loop.run_in_executor, None, self._write)
+        except OSError as error:
+            return WriteTest(errno.errorcode[error.errno or errno.EIO], 0.0)
+        return WriteTest("", round((loop.time() - start_s) * 1e3, 3))
+
+    async def set(self, delay_ms: float) -> None:
+        self._storage.delay_s = delay_ms / 1e3
+        if delay_ms:
+            self._storage.delayed = 0
+
+    async def count(self) -> int:
+        return self._storage.delayed
+
+    def _write(self) -> None:
+        """Write the test data twice, and flush only the first copy."""
+        with self._file.open("wb", buffering=0) as file:
+            file.write(_DATA)
+            os.fsync(file)
+            file.write(_DATA)

@@ -1,0 +1,106 @@
+"""What simulated processes get in place of Python's functions that write files. They tell the machine's Storage."""
+
+from __future__ import annotations
+
+import builtins
+import io
+import os
+from collections.abc import Callable
+from typing import Any
+
+from kingslayer.clusters.backends.simulated.process import File, Process
+
+Replacement = Callable[..., Any]
+"""Takes the process, the real function, and its arguments."""
+
+
+class _RawFile(io.FileIO):
+    """The lowest layer of a file object. What is still in the buffer above it dies with the process."""
+
+    process: Process
+
+    def write(self, data: Any) -> int:
+        return _write(self.process, lambda _, data: io.FileIO.write(self, data), self.fileno(), data)
+
+    def truncate(self, size: int | None = None) -> int:
+        size = self.tell() if size is None else size
+        _truncate(self.process, lambda _, size: io.FileIO.truncate(self, size), self.fileno(), size)
+        return size
+
+    def close(self) -> None:
+        if hasattr(self, "process"):
+            self.process.opened.pop(self, None)
+        super().close()
+
+
+def _open_object(
+    process: Process, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
+    errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
+) -> Any:  # fmt: skip
+    if not set(mode) & set("wax+"):
+        return real(file, mode, buffering, encoding, errors, newline, closefd, opener)
+    _require_alive(process)
+    raw = _RawFile(file, mode.replace("t", ""), closefd, opener)
+    raw.process = process
+    process.opened[raw] = None
+    if "w" in mode and not isinstance(file, int):
+        process.storage.flush(raw.fileno())  # it is empty now, and a power cut leaves it so
+    if not buffering:
+        return raw
+    buffered = io.BufferedRandom(raw) if "+" in mode else io.BufferedWriter(raw)
+    return buffered if "b" in mode else io.TextIOWrapper(buffered, encoding, errors, newline, buffering == 1)
+
+
+def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
+    _require_alive(process)
+    descriptor: int = real(path, flags, *args, **options)
+    process.opened[File(descriptor)] = None
+    if flags & os.O_TRUNC:
+        process.storage.flush(descriptor)
+    return descriptor
+
+
+def _write(process: Process, real: Any, descriptor: int, data: Any, *at: int) -> int:
+    if descriptor in (1, 2):
+        process.log(bytes(data).decode(errors="replace"))
+        return len(data)
+    _require_alive(process)
+    process.storage.will_write(descriptor, memoryview(data).nbytes, *at)
+    return int(real(descriptor, data, *at))
+
+
+def _truncate(process: Process, real: Any, descriptor: int, size: int) -> None:
+    _require_alive(process)
+    process.storage.will_write(descriptor, None, size)
+    real(descriptor, size)
+
+
+def _flush(process: Process, _: Any, file: Any) -> None:
+    _require_alive(process)
+    process.storage.flush(file if isinstance(file, int) else file.fileno())
+    process.wait_for_disk()
+
+
+def _while_alive(process: Process, real: Any, *args: Any, **options: Any) -> None:
+    _require_alive(process)
+    real(*args, **options)
+
+
+def _require_alive(process: Process) -> None:
+    """The `finally` blocks of a killed process still run here. They must change nothing."""
+    if not process.is_alive:
+        raise ProcessLookupError("this process was killed")
+
+
+REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
+    (builtins, "open", _open_object),
+    (io, "open", _open_object),
+    (os, "open", _open),
+    (os, "write", _write),
+    (os, "pwrite", _write),
+    (os, "ftruncate", _truncate),
+    (os, "fsync", _flush),
+    (os, "fdatasync", _flush),
+    (os, "sync", lambda process, _: process.storage.flush_all()),
+    *((os, name, _while_alive) for name in ("close", "rename", "replace", "remove", "unlink")),
+]
