@@ -22,7 +22,8 @@ class Finding(NamedTuple):
         kind, summary, key: as in kingslayer.verdict.Anomaly.
         events: the few events that prove it, in any order.
         cycle, holds: as in kingslayer.verdict.Anomaly.
-        wrong: the operation whose answer is wrong. None: the one that ended last.
+        wrong: the operation whose answer is wrong, or one of its events. None: the one that ended last.
+        why: what is wrong with that answer, as a short sentence.
     """
 
     kind: str
@@ -30,7 +31,8 @@ class Finding(NamedTuple):
     events: Sequence[Op]
     key: Any = None
     cycle: tuple[Link, ...] = ()
-    wrong: Evidence | None = None
+    wrong: Evidence | Op | None = None
+    why: str = ""
     holds: tuple[Held, ...] = ()
 
     @property
@@ -98,6 +100,7 @@ def verdict_of(
 
 def _anomaly(checker: str, finding: Finding) -> Anomaly:
     witness = tuple(sorted({event.index for event in finding.events}))
+    wrong = finding.wrong if finding.wrong is None or isinstance(finding.wrong, Op) else finding.wrong.events[0]
     return Anomaly(
         checker=checker,
         kind=finding.kind,
@@ -105,6 +108,6 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         witness=witness,
         key=finding.key,
         cycle=finding.cycle or UNSET,
-        blame=Blame(finding.wrong.events[0].index) if finding.wrong else UNSET,
+        blame=Blame(wrong.index, why=finding.why) if wrong else UNSET,
         holds=finding.holds or UNSET,
     )

@@ -21,6 +21,7 @@ class AnomalyView:
     Attributes:
         number: from 1, in the order of the verdict.
         spans: the operations of the witness, but for `left_out` earlier ones.
+        circle: of a cycle, why each transaction comes before the next one.
         during: which faults were active, in words.
     """
 
@@ -32,6 +33,7 @@ class AnomalyView:
     spans: tuple[Span, ...]
     left_out: int
     steps: tuple[proof.Step, ...]
+    circle: tuple[str, ...]
     drawing: Drawing | None
     cycle: Cycle | None
     during: str
@@ -63,7 +65,7 @@ def views(
         wrong = proof.guilty(anomaly, every)
         shown = {wrong, *latest([span for span in every if span is not wrong], SPANS_MAX - 1)}
         spans = tuple(span for span in every if span in shown)
-        marks = Marks(wrong, words.cut(proof.mismatch(anomaly)), anomaly.holds or ())
+        marks = Marks(wrong, words.cut(proof.mismatch(anomaly), 70), anomaly.holds or ())
         found.append(
             AnomalyView(
                 number=number,
@@ -74,6 +76,7 @@ def views(
                 spans=spans,
                 left_out=len(every) - len(spans),
                 steps=proof.steps(anomaly, spans, history.clock),
+                circle=proof.circle(anomaly, every),
                 drawing=draw(spans, faults, tints, history.clock, marks),
                 cycle=draw_cycle(anomaly.cycle or (), every),
                 during=text.during(every, faults, history.clock),

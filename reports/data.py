@@ -7,10 +7,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from kingslayer.clock import Clock
 from kingslayer.config import RunConfig, RunRecord
 from kingslayer.exceptions import Raised, exceptions
 from kingslayer.history import FaultWindow, History
+from kingslayer.op import INITIAL
 from kingslayer.reports import text, words
 from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.clocks import Offsets, offsets
@@ -82,11 +85,16 @@ class RunView:
 
 @dataclass(frozen=True, slots=True)
 class ReportData:
-    """The content of a report, in the order of the page. `clock` is that of the history."""
+    """The content of a report, in the order of the page. `clock` is that of the history.
+
+    Plots count from `origin_ns`, and `plotted` is the history in their time. Sentences keep the times of the history.
+    """
 
     title: str
     subtitle: str
     clock: Clock
+    origin_ns: int
+    plotted: History
     headline: Headline
     anomalies: tuple[AnomalyView, ...]
     series: Series
@@ -119,17 +127,20 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     tints = tints_of(injected)
     seen = {op.node for op in (history.non_client_events if record else history.events) if op.node}
     nodes = list(dict.fromkeys([*(record.nodes if record else ()), *sorted(seen, key=lambda node: (len(node), node))]))
-    plots = series(history)
+    origin_ns, plotted = (0, history) if record else _from_zero(history)
+    plots = series(plotted)
     return ReportData(
         title=record.name if record else history.source,
-        subtitle=_subtitle(record, history),
+        subtitle=_subtitle(record, plotted),
         clock=history.clock,
+        origin_ns=origin_ns,
+        plotted=plotted,
         headline=_headline(summary, history, plots.duration_s if history.clock.unit else 0.0),
         anomalies=views(summary.anomalies, history, injected, tints),
         series=plots,
         latency_caption=_latency_caption(plots),
-        lanes=lanes(history, nodes, injected),
-        clocks=offsets(history, nodes, round(plots.duration_s * words.NS)),
+        lanes=lanes(plotted, nodes, faults_of(plotted)),
+        clocks=offsets(plotted, nodes, round(plots.duration_s * words.NS)),
         terms=terms(history),
         faults=tuple(_fault(fault, tints, nodes, measured=bool(history.faults)) for fault in injected),
         faults_text=text.faults(summary, history),
@@ -146,6 +157,14 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     )
 
 
+def _from_zero(history: History) -> tuple[int, History]:
+    """Return the time of the first event and the history since then, if its clock did not begin with it."""
+    first_ns = next((op.time for op in history.events if op.process != INITIAL), 0)
+    if not first_ns or 0 < 2 * first_ns <= history.events[-1].time:
+        return 0, history
+    return first_ns, history.rewritten([replace(op, time=max(0, op.time - first_ns)) for op in history.events])
+
+
 def tints_of(faults: Iterable[FaultWindow]) -> dict[str, int]:
     """Return the number of the colour of each kind of fault."""
     kinds = dict.fromkeys((*_FAMILIAR, *(fault.kind for fault in faults)))
@@ -157,7 +176,8 @@ def _subtitle(record: RunRecord | None, history: History) -> str:
         (length,) = history.clock.texts(max((op.time for op in history.events), default=0))
         return f"a history of {length}" if length else "a history without times"
     config = record.config
-    system = f"{config.system} {config.version}".strip()
+    options = (f"{name}={value}" for name, value in config.options.items())
+    system = words.cut(" ".join([config.system, config.version, *options]).strip(), 200)
     backend = f" on {config.backend}" if config.backend else ""
     nodes = words.amount(len(record.nodes) or config.nodes, "node")
     return f"{system} · {nodes}{backend} · workload {config.workload} · seed {config.seed} · started {_when(record)}"

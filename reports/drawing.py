@@ -304,6 +304,7 @@ def _ticks(axis: Axis, left: float, clock: Clock) -> tuple[Tick, ...]:
         text = time.removesuffix(clock.unit).rstrip()
         half = len(text) * CHAR_PX / 2
         fits = (x - half >= free_from or not ticks) and x + half <= axis.right
+        fits = fits and all(tick.text != text for tick in ticks)
         ticks.append(Tick(left + x, text if fits else ""))
         free_from = x + half + 8 if fits else free_from
     return tuple(ticks)

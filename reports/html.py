@@ -9,6 +9,7 @@ from kingslayer.history import History
 from kingslayer.reports import excerpt, words
 from kingslayer.reports.anomalies import AnomalyView, groups
 from kingslayer.reports.data import build
+from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.logs import Logs
 from kingslayer.reports.pages import page
 from kingslayer.reports.plots import band, figures
@@ -30,34 +31,39 @@ def render(record: RunRecord | None, history: History, summary: Summary, logs: L
     """
     data = build(record, history, summary, logs, command)
     duration_s = data.series.duration_s
+    tints = {fault.kind: fault.tint for fault in data.faults}
     scene = {
         "duration_s": duration_s,
         "unit": data.clock.unit,
         "unit_s": data.clock.unit_ns / words.NS,
         "figures": figures(data),
-        "bands": [band(fault.window, fault.tint, duration_s) for fault in data.faults],
-        "anomalies": [_place(anomaly) for anomaly in data.anomalies if anomaly.steps],
+        "bands": [band(fault, tints[fault.kind], duration_s) for fault in faults_of(data.plotted)],
+        "anomalies": [_place(anomaly, data.origin_ns) for anomaly in data.anomalies if anomaly.steps],
     }
     return page(
         "report.html",
         data=data,
         groups=groups(data.anomalies),
         scene=scene,
-        operations=excerpt.of_operations(history, summary.anomalies),
+        operations=excerpt.of_operations(data.plotted, summary.anomalies),
         logs=excerpt.of_logs(data.logs, data.anomalies),
     )
 
 
-def _place(anomaly: AnomalyView) -> dict[str, Any]:
+def _place(anomaly: AnomalyView, origin_ns: int) -> dict[str, Any]:
     """Return where an anomaly is in the plots, and which operations prove it."""
+
+    def seconds(time_ns: int) -> float:
+        return max(0, time_ns - origin_ns) / words.NS
+
     wrong = next(step for step in anomaly.steps if step.objection)
     return {
         "number": anomaly.number,
         "name": anomaly.kind if anomaly.key is None else f"{anomaly.kind} on key {anomaly.key}",
         "key": anomaly.key if all(span.key == anomaly.key for span in anomaly.spans) else "",
-        "from_s": min(span.start_ns for span in anomaly.spans) / words.NS,
-        "to_s": anomaly.steps[-1].time_ns / words.NS,
-        "at_s": wrong.time_ns / words.NS,
+        "from_s": seconds(min(span.start_ns for span in anomaly.spans)),
+        "to_s": seconds(anomaly.steps[-1].time_ns),
+        "at_s": seconds(wrong.time_ns),
         "guilty": wrong.event,
-        "steps": [(step.event, step.time_ns / words.NS) for step in anomaly.steps],
+        "steps": [(step.event, seconds(step.time_ns)) for step in anomaly.steps],
     }

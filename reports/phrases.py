@@ -12,12 +12,12 @@ from kingslayer.op import READY, Op
 from kingslayer.reports import words
 from kingslayer.reports.words import Show
 
-_ENDED: Final = "was told that its lease had ended"
+_ENDED: Final = "was told that the lease had ended"
 _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "read": ("read {answer}", "read, and found no value"),
     "write": ("wrote to the protected resource, as number {sequence}", "wrote {argument}"),
-    "put": ("wrote {value} to {key}, as revision {revision}", "wrote {argument}"),
-    "delete": ("deleted {key}, as revision {revision}",),
+    "put": ("wrote {value} to {key}, as change {revision}", "wrote {argument}"),
+    "delete": ("deleted {key}, as change {revision}",),
     "add": ("added {argument}",),
     "append": ("appended {argument}",),
     "enqueue": ("put in {argument}",),
@@ -32,7 +32,7 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "release": ("gave the lock back",),
     "is_held": ("was told that it still held the lock",),
     "grant": ("got a lease for {ttl_s} s",),
-    "renew": ("renewed its lease",),
+    "renew": ("renewed the lease",),
     "revoke": ("ended the lease",),
     "attach": ("attached the value {argument} to the lease",),
     "campaign": ("became the leader of term {term} for {ttl_s} s, under the name {id}",),
@@ -63,6 +63,7 @@ _SAME: Final = {
 _PARTS: Final = {"r": "read {1} from {0}", "w": "wrote {1} to {0}", "append": "appended {1} to {0}"}
 _TELLING: Final = ("state", "token", "term", "epoch", "revision", "digest")
 """The fields of an answer that a short label shows: the first one that is there."""
+_TERMS: Final = ("priority", "deadline_s", "capabilities", "excluded", "retries_max", "timeout_s")
 _LISTED_MAX: Final = 8
 
 
@@ -73,7 +74,7 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
         return f"asked for “{asked}” and got no answer, so it may have happened"
     if complete.type == "fail":
         if invoke.f == "cas" and complete.observed is not UNSET:
-            return f"tried a compare-and-set, and was told that the value was {show(complete.observed)}"
+            return f"tried a compare-and-set ({asked}), and was told that the value was {show(complete.observed)}"
         return "did not serve clients" if invoke.f == READY else f"asked for “{asked}” and was refused"
     if special := _special(invoke, complete, show):
         return special
@@ -99,14 +100,24 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             return _ENDED
         case "watch", _, {"changes": [*changes]} if all(isinstance(each, list) and each for each in changes):
             start = _fields(invoke.value).get("start")
-            since = "" if start is None else f" from revision {show(start)} on"
+            since = "" if start is None else f" from change {show(start)} on"
             got = words.value_text([each[0] for each in changes], chars_max=120)
-            return f"watched {show(invoke.key)}{since}, and got the changes with the revisions {got}"
+            values = words.value_text([each[2] for each in changes if each[2:]])
+            more = f" and the values {values}" if len(changes) <= 2 and values != "[]" else ""
+            return f"ended its watch of the keys under {show(invoke.key)}{since}. It had got the changes {got}{more}"
+        case "submit", {"id": name, **task}, _:
+            terms = ", ".join(f"{term} {show(task[term])}" for term in _TERMS if task.get(term))
+            return f"submitted task {show(name)} ({terms})" if terms else ""
         case "txn", _, [*parts] if 0 < len(parts) <= _LISTED_MAX:
             with suppress(KeyError, TypeError, ValueError):
-                told = words.listed(_PARTS[kind].format(words.key_text(key), show(it)) for kind, key, it in parts)
+                told = words.listed(_PARTS[kind].format(show(key), _end_of(it, show)) for kind, key, it in parts)
                 return f"{told}, in one transaction"
     return ""
+
+
+def _end_of(value: Any, show: Show) -> str:
+    """Return a value; of a long list only the end, where its newest elements are."""
+    return f"[…,{show(value[-4:]).removeprefix('[')}" if isinstance(value, list) and len(value) > 5 else show(value)
 
 
 def label(invoke: Op, complete: Op | None, show: Show) -> str:
@@ -119,7 +130,7 @@ def label(invoke: Op, complete: Op | None, show: Show) -> str:
     if name := next((name for name in _TELLING if answer.get(name) is not None), None):
         return f"{invoke.f} → {name} {show(answer[name])}".replace("→ digest ", "")
     return (
-        invoke.f
+        invoke.f.replace("txn", "transaction")
         if invoke.f in ("grant", "submit", "watch", "txn", "log", "ended")
         else words.op_text(invoke, complete, show)
     )

@@ -30,15 +30,15 @@ class Step:
 
 def guilty(anomaly: Anomaly, spans: Sequence[Span]) -> Span | None:
     """Return the operation that the checker blames, or else the one whose answer completed the contradiction."""
-    blamed = [span for span in spans if anomaly.blame and span.index == anomaly.blame.event]
+    blamed = [span for span in spans if anomaly.blame and anomaly.blame.event in (span.index, span.complete_index)]
     answered = [span for span in spans if span.outcome != "info"]
     return max(blamed or answered or spans, key=_order, default=None)
 
 
 def mismatch(anomaly: Anomaly) -> str:
-    """Return "got 44, expected 47"; nothing if the checker names no such values."""
+    """Return "got 44, expected 47 or newer"; nothing if the checker names no such values."""
     blame = anomaly.blame
-    return f"got {blame.got}, expected {blame.expected}" if blame and blame.expected else ""
+    return f"got {blame.got}, expected {blame.expected} or newer" if blame and blame.expected else ""
 
 
 def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, ...]:
@@ -58,10 +58,20 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
         )
         for held in anomaly.holds or ():
             if held.event == span.index and span is not wrong:
-                text += f" It certainly {held.what} until {words.moment(held.end_ns, clock)}."
+                text += f" It {held.what} until {words.moment(held.end_ns, clock)} at least."
         objection = _objection(anomaly, span, spans) if span is wrong else ""
         found.append(Step(span.index, _order(span)[0], text, objection))
     return tuple(found)
+
+
+def circle(anomaly: Anomaly, spans: Sequence[Span]) -> tuple[str, ...]:
+    """Return why each transaction of a cycle comes before the next one; nothing if the anomaly is no cycle."""
+    who = {span.index: span.process for span in spans}
+    return tuple(
+        words.sentence(f"{link.because}. So {who[link.source]} must come before {who[link.target]}")
+        for link in anomaly.cycle or ()
+        if link.because and {link.source, link.target} <= who.keys()
+    )
 
 
 def _order(span: Span) -> Moment:
@@ -70,13 +80,13 @@ def _order(span: Span) -> Moment:
 
 
 def _when(before: Span | None, span: Span, clock: Clock) -> str:
-    """Return the first words of a step. "Later" means that it began after the step before had ended."""
+    """Return the first words of a step. "Later" counts from answer to answer, of operations that do not overlap."""
     at = f"At {words.moment(_order(span)[0], clock)}," if clock.unit else ""
     if before is None or before.is_initial:
         return at or "First,"
-    if span.begins < _order(before):
+    if span.begins < before.ends or before.outcome == "info":
         return f"Meanwhile, {at.lower()}".strip()
-    gap_ns = span.start_ns - _order(before)[0]
+    gap_ns = _order(span)[0] - _order(before)[0]
     return f"{words.duration(gap_ns)} later," if clock.unit and gap_ns else "After that,"
 
 
@@ -84,10 +94,12 @@ def _objection(anomaly: Anomaly, span: Span, spans: Sequence[Span]) -> str:
     if anomaly.blame and anomaly.blame.expected:
         expected = anomaly.blame.expected
         return f"But before it asked, the value had become {expected}. It had to see {expected} or something newer."
+    if anomaly.blame and anomaly.blame.why:
+        return anomaly.blame.why
     holders = {each.index: each.process for each in spans if each is not span}
     for held in anomaly.holds or ():
         if held.event in holders:
             return f"But at this moment {holders[held.event]} still {held.what}."
     if anomaly.cycle:
-        return "But then each of these transactions comes before the next one, in a circle. None of them can be first."
+        return "But no order of these transactions, one after the other, gives these results."
     return "Together with the other steps, this breaks the rule." if len(spans) > 1 else "This breaks the rule."

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from collections import Counter
 from collections.abc import Sequence
@@ -67,6 +68,9 @@ def headline(summary: Summary) -> str:
     if summary.verdict == "invalid":
         kinds = Counter(anomaly.kind for anomaly in summary.anomalies)
         found = ", ".join(f"{kind} ({count} times)" if count > 1 else kind for kind, count in kinds.items())
+        found += (
+            ", and more" if any(re.match(r"\d+ more (anomal|key.* not )", each) for each in summary.reasons) else ""
+        )
         return f"{'anomaly' if len(summary.anomalies) == 1 else 'anomalies'} found: {found}"
     if summary.verdict == "unknown" and summary.interrupted:
         return "interrupted; no anomaly was found so far"
@@ -84,7 +88,7 @@ def sentence(summary: Summary, history: History) -> str:
     size = f"The history has {words.amount(summary.ops.invoke, 'operation')}{where}."
     meaning = {
         "valid": " ".join(summary.proved) or "All of them agree with what the system promises.",
-        "invalid": "The operations below each anomaly prove it.",
+        "invalid": "The system broke a promise. The operations below each anomaly prove it.",
         "unknown": "No anomaly was found, but a part of the history could not be decided:",
         "error": "No anomaly was found, but that is no evidence of a correct system:",
     }

@@ -57,4 +57,5 @@ def _differ(told: list[Op]) -> Finding:
     (time,) = seconds(max(op.time for op in told))
     sides = ", ".join(f"{digest} on {' '.join(nodes)}" for digest, nodes in by_digest.items())
     summary = f"at {time} the nodes' data differed at the same state {show(told[0].value['at'])}: {sides}"
-    return Finding("divergence", summary, told)
+    rarest = min(told, key=lambda op: len(by_digest[op.value["digest"]]))
+    return Finding("divergence", summary, told, wrong=rarest, why="But another node has other data at the same point.")

@@ -193,7 +193,11 @@ def _lost(life: Lifetime, renewal: Operation, gone: Operation) -> Finding:
         f"the service said at {told} that {life.name} had ended, but it was {did} for {life.ttl} at {renewed} or later"
     )
     begin_ns = min(renewal.end_ns, gone.begin_ns)
-    holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, life.exists_until_ns(renewal)),)
+    end_ns = max(
+        gone.end_ns,
+        min([life.exists_until_ns(renewal), *(each.begin_ns for each in life.releases if each is not gone)]),
+    )
+    holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, end_ns),)
     seen = _seen_after(life, gone)
     if seen is None:
         summary += ", and nobody had ended it"

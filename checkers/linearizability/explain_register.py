@@ -94,10 +94,14 @@ class _Case:
     def returned(self, item: Interval) -> Op:
         return self.history.events[item.complete]
 
-    def blame(self, item: Interval, expected: Any = UNSET, same: Sequence[int] = ()) -> Blame:
-        """Blame an operation, or the first of some that saw the same; `same` has the rows of their invocations."""
+    def blame(self, item: Interval, expected: Any = UNSET) -> Blame:
         got, newest = ("" if value is UNSET else self.text(value) for value in (observed(item.op), expected))
-        return Blame(self.history.events[min([item.invoke, *same[:_MAX_NAMED]])].index, got, newest)
+        return Blame(self.began(item).index, got, newest)
+
+    def first(self, item: Interval, same: Sequence[int]) -> Interval:
+        """Return the first operation that saw what `item` saw. `same` has the rows of the invocations of all such."""
+        places = np.flatnonzero(np.isin(self.ops.invoke, same[:1]))
+        return self.ops[int(places[0])] if len(places) else item
 
     def moments(self, *events: Op) -> list[str]:
         return moments(self.history, *events)
@@ -174,6 +178,7 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
     if (before is not None and _left(before) != value) or blamed not in (None, after):
         return None
     kind, reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
+    after = case.first(after, reads)
     old, new = case.text(value), case.text(between)
     if reads:
         why = f". No operation saw {new}, and {len(reads)} later ones saw {old}: the update is lost"
@@ -183,9 +188,7 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
         why = f". Before that, {case.did(before)}, so {new} is the newer value"
     else:
         why = f", which replaced {old}"
-    return Explanation(
-        kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, between, reads)
-    )
+    return Explanation(kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, between))
 
 
 def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
@@ -291,4 +294,4 @@ def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
     kind, reads = _kind(case, after) if blamed else kind_of_old_value(case.history, middle, after)
     why = f"every operation that writes {case.text(value)} had finished before that"
     sentence = f"{_after(case, middle, after)}, and {why}"
-    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, between, reads))
+    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, between))

@@ -156,7 +156,8 @@ class Object:
                     more = np.append(more, [blamed.invoke, blamed.ret])
                     break
         rows = np.concatenate([self.invoke[at], self.ret[at], more])  # a proof may have thousands of operations
-        return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key)
+        wrong = self.history.events[int(self.ret[at].max())]
+        return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key, wrong=wrong)
 
     def _would_explain(self, model: Model, failed: Operation, end: int) -> bool:
         budget = Budget(time.monotonic, time.monotonic() + _BLAME_TIME_S, _WITNESS_CONFIGURATIONS)

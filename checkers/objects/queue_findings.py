@@ -74,7 +74,8 @@ def overtaken(queue: Object, enqueues: Sequence[int], dequeues: Sequence[int], u
     proof = [first_in, second_out]  # the invocation of the other enqueue is known, whatever its outcome was
     if any(unknown < queue.ret[second_out]):  # without the other dequeue, one of these might have taken the first value
         proof.append(first_out)
-    return queue.finding("dequeued out of order", summary, proof, [second_in, first_out])
+    found = queue.finding("dequeued out of order", summary, proof, [second_in, first_out])
+    return found._replace(wrong=queue.completion(second_out))
 
 
 def lost(queue: Object, enqueues: Sequence[int], enqueue: int, dequeue: int) -> Finding:
@@ -119,7 +120,8 @@ def missed(queue: Object, model: Model, empty: int, ops: Sequence[int], budget: 
     else:
         why = "it held a value all that time"
     listed = "; ".join(map(queue.did, others[:_MAX_LISTED]))
-    return queue.finding("element missed", f"{queue.did(empty)}{queue.period(empty)}, but {why}: {listed}", proof)
+    found = queue.finding("element missed", f"{queue.did(empty)}{queue.period(empty)}, but {why}: {listed}", proof)
+    return found._replace(wrong=queue.completion(empty))
 
 
 def disordered(queue: Object, model: Model, takes: str, proof: Sequence[int], budget: Budget) -> Finding:

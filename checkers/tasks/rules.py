@@ -13,6 +13,7 @@ from kingslayer.checkers.words import seconds, show
 from kingslayer.facets import Task
 from kingslayer.history import NEVER_COMPLETES
 from kingslayer.op import freeze
+from kingslayer.verdict import Held
 
 _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", "steal": "steal"}
 
@@ -35,7 +36,9 @@ def one_claim_at_a_time(log: TaskLog) -> Iterator[Finding]:
                 f"task {log.id} was {later.granted}, although it had been {op.granted} for {log.task.timeout_s:g} s: "
                 "that claim had not expired, and nobody had asked to end it"
             )
-            yield Finding("double claim", summary, events_of(*log.submits, op, later), log.id)
+            held = Held(op.events[0].index, "has the task", op.end, ends[op.operation.row])
+            holds = (held,) if op.end <= later.end else ()
+            yield Finding("double claim", summary, events_of(*log.submits, op, later), log.id, wrong=later, holds=holds)
         if later is None or op.end < later.end:
             later = op
 

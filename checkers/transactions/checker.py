@@ -10,10 +10,10 @@ from kingslayer.checkers.transactions.facts import Facts
 from kingslayer.checkers.transactions.graph import Step
 from kingslayer.checkers.transactions.levels import OF_LEVELS, STRONGEST, Edge, Level, Stage, level
 from kingslayer.checkers.transactions.lists import facts_of_lists
-from kingslayer.checkers.transactions.records import Transactions, transactions_of
+from kingslayer.checkers.transactions.records import READ, Transactions, transactions_of
 from kingslayer.checkers.transactions.registers import facts_of_registers
 from kingslayer.checkers.words import show
-from kingslayer.history import History
+from kingslayer.history import History, Operation
 from kingslayer.lines import without_collections
 from kingslayer.op import thaw
 from kingslayer.verdict import Link, Verdict
@@ -35,6 +35,11 @@ _LINKS: Final = {
     Edge.REALTIME: "ended before",
 }
 """The same for a picture, where they stand between the two transactions."""
+_BECAUSE: Final = _REASONS | {
+    Edge.WR: "{other} saw what {one} had written to {key}",
+    Edge.RW: "{one} read {key} and did not see the {value} that {other} wrote there",
+}
+"""The same for the steps of a report."""
 _REASONS_MAX: Final = 5
 """A verdict names so many keys that are undecided."""
 _SHOWN_MAX: Final = 8
@@ -178,7 +183,15 @@ def _finding(transactions: Transactions, steps: Sequence[Step], stage: Stage) ->
             operations[step.source].invocation.index,
             operations[step.target].invocation.index,
             _LINKS[step.kind].format(key=keys[step.key]),
+            _because(step.kind, operations[step.source], operations[step.target], keys[step.key]),
         )
         for step in steps
     )
-    return Finding(kind, summary, events_of(*operations.values()), cycle=() if more else tuple(links))
+    wrong = next((operations[step.source] for step in steps if step.kind is Edge.RW), None)
+    return Finding(kind, summary, events_of(*operations.values()), cycle=() if more else tuple(links), wrong=wrong)
+
+
+def _because(edge: Edge, one: Operation, other: Operation, key: str) -> str:
+    parts = (other.answer or other.invocation).value
+    written = [show(value) for f, name, value in parts if f not in READ and show(name) == key] or ["value"]
+    return _BECAUSE[edge].format(one=one.who, other=other.who, key=key, value=written[-1])

@@ -71,9 +71,9 @@ class Facts:
         self.committed[numbers] = ~self.failed[numbers]
 
     def found(self, kind: str, summary: str, key: int, *numbers: int) -> None:
-        """Add a finding that some transactions prove."""
+        """Add a finding that some transactions prove. The first one got the wrong answer."""
         operations = [self._history.operation(number) for number in numbers]
-        self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key])))
+        self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key]), wrong=operations[0]))
 
     def who(self, number: int) -> str:
         """Return the process of a transaction, for messages."""

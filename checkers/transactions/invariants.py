@@ -56,7 +56,7 @@ class Bank:
             before, other = first.setdefault(frozenset(balances), (total, operation))
             if total != before:
                 summary = f"{operation.who} saw {total} in all accounts together, but {other.who} saw {before}"
-                found.append(Finding("wrong total", summary, events_of(other, operation)))
+                found.append(Finding("wrong total", summary, events_of(other, operation), wrong=operation))
         if not first and len(history.columns):
             return Verdict(status="unknown", engine=self.name, reasons=("no operation read the accounts",))
         return verdict_of(self.name, found, engine=self.name, proved="All reads saw the same total.")

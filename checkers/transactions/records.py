@@ -15,7 +15,7 @@ from kingslayer.op import Op, freeze_all
 
 Numbers = NDArray[np.int64]
 
-_READ: Final = ("r", "read", ":r", ":read")
+READ: Final = ("r", "read", ":r", ":read")
 _WRITE: Final = {"append": ("append", ":append"), "w": ("w", "write", ":w", ":write")}
 
 
@@ -80,7 +80,7 @@ def _parts(transactions: Sequence[Any], write: str) -> Parts:
     number = np.repeat(np.arange(len(transactions)), [*map(len, transactions)])
     is_read = np.empty(len(number), np.int64)
     keys, values = list[Any](), list[Any]()
-    kinds = dict.fromkeys(_READ, 1) | dict.fromkeys(_WRITE[write], 0)
+    kinds = dict.fromkeys(READ, 1) | dict.fromkeys(_WRITE[write], 0)
     flatten([*transactions], kinds, write == "append", is_read, keys, values)
     key, known = numbered(freeze_all(keys))
     return Parts(number, is_read.astype(np.bool_), key, values, known)
@@ -105,4 +105,4 @@ def _malformed(history: History, events: Sequence[Op], write: str) -> Exception:
     raise AssertionError("one of the events is malformed")
 
 
-__all__ = ["Numbers", "Parts", "Transactions", "numbered", "transactions_of"]
+__all__ = ["READ", "Numbers", "Parts", "Transactions", "numbered", "transactions_of"]

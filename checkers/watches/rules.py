@@ -101,7 +101,9 @@ def _missed(known: KnownChanges, watch: Watch, change: Change, last: int) -> Fin
         proof, why = other.operation, f", which {watching(other)} delivered"
     missing = f"the change of {key} at revision {revision}{why}"
     summary = f"{watching(watch)} delivered changes up to revision {last}, but not {missing}"
-    return Finding("missed change", summary, events_of(watch.operation, proof), watch.prefix, wrong=watch.operation)
+    gap = f"But change {revision} is missing, although it is about {key}, which this client watched."
+    events = events_of(watch.operation, proof)
+    return Finding("missed change", summary, events, watch.prefix, wrong=watch.operation, why=gap)
 
 
 def refused_for_a_reason(history: WatchHistory) -> Iterator[Finding]:

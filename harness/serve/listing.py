@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 from kingslayer.errors import HarnessError
 from kingslayer.harness.store import HISTORY, VERDICT, RunFolder
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.reports import text, words
 
 RUNNING: Final = "running"
@@ -28,6 +30,7 @@ class Listed(NamedTuple):
         started_s: the same time, in seconds since 1970.
         system: with its version and its options.
         anomaly: the first one, or else the error.
+        missed: the chosen faults that were not in its schedule.
         command: that replays the run.
     """
 
@@ -39,6 +42,7 @@ class Listed(NamedTuple):
     workload: str = "?"
     faults: str = "?"
     anomaly: str = ""
+    missed: str = ""
     command: str = ""
 
     @property
@@ -49,7 +53,7 @@ class Listed(NamedTuple):
 
 def is_running(folder: RunFolder) -> bool:
     """Say whether a run seems to go on."""
-    return not (folder.path / VERDICT).exists() and time.time() - _written_s(folder) < SILENT_S
+    return not (folder.path / VERDICT).exists() and abs(time.time() - _written_s(folder)) < SILENT_S
 
 
 def read(folder: RunFolder) -> Listed:
@@ -68,6 +72,7 @@ def read(folder: RunFolder) -> Listed:
                 system=words.cut(" ".join(filter(None, [config.system, config.version, *options])), 200),
                 workload=words.cut(config.workload),
                 faults=words.cut(", ".join(config.nemesis) or config.schedule or "none", 200),
+                missed=", ".join(sorted({*config.nemesis} & {*FAMILIES} - {*families_of(record.schedule)})),
                 command=config.command(),
             )
         summary = folder.summary()

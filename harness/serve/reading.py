@@ -100,10 +100,16 @@ def report(folder: RunFolder) -> str:
     """
     with suppress(OSError, UnicodeDecodeError), folder.open(REPORT) as file:
         stored = file.read(_REPORT_BYTES_MAX).decode()
-        if pages.policy() in stored and stored.rstrip().endswith("</html>"):
+        if _is_current(stored):
             return stored
     with _ONE_REPORT:
         return _new_report(folder.path, _version(folder))
+
+
+def _is_current(report: str) -> bool:
+    """Say whether a report is whole, begins with our policy, and has no further element that could lead elsewhere."""
+    head = pages.page("base.html").partition("<title>")[0]
+    return report.startswith(head) and report.endswith("</html>") and "<meta" not in report[len(head) :].lower()
 
 
 @lru_cache(4)

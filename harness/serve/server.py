@@ -61,7 +61,7 @@ def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> Non
 def _application(store: Path) -> Starlette:
     app = Starlette(
         routes=[*store_routes.ROUTES, Mount("/runs/{name}/{started}", routes=run_routes.ROUTES)],
-        exception_handlers=dict.fromkeys((HTTPException, HarnessError, OSError), _explain),
+        exception_handlers=dict.fromkeys((HTTPException, HarnessError, OSError, OverflowError), _explain),
         lifespan=_indexing,
     )
     name = hashlib.sha256(os.fsencode(f"{store} {Listed._fields}")).hexdigest()[:16]

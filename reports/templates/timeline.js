@@ -28,7 +28,7 @@ function filterRows({ count, keys, processes, key, process, outcome }, view) {
   return rows.subarray(0, found);
 }
 
-// Returns the lanes, each a list of processes. After an `info` a client goes on as a new process, which shares its lane.
+// Returns the lanes, each a list of processes. Those of one node share a lane if they follow each other, as after an `info`.
 function packLanes({ processes, process, start, end }, rows) {
   const lives = [], lanes = [];
   for (let at = 0; at < rows.length; at++) {
@@ -76,7 +76,7 @@ class Timeline extends Plot {
     this.#nextX = new Map(rows.length > BARS_MAX ? [...this.tops].map((top) => [top, 0]) : []);
     if (rows.length > BARS_MAX) this.#pixels();
     else for (const row of rows.reverse()) this.#bar(row, `${OUTCOMES[table.outcome[row]]}-bar`, OUTCOMES[table.outcome[row]]);
-    for (const [event] of view.selected?.steps ?? []) this.#mark(event, "role-0", "text");
+    for (const [event] of view.selected?.steps ?? []) this.#mark(event, null, "text");
     for (const anomaly of view.scene.anomalies) this.#mark(anomaly.guilty, "invalid", "invalid");
     const stride = Math.ceil(12 / this.lanePx), at = clamp(view.at, view.from, view.to);
     for (let lane = 0; lane < this.lanes.length; lane += stride) {
@@ -147,7 +147,7 @@ class Timeline extends Plot {
 
   #mark(event, fill, edge) {
     const { rows, table } = this, row = rows[firstWhere(rows.length, (at) => table.event[rows[at]] >= event)];
-    if (table.event[row] === event && this.sees(table.start[row], table.end[row])) this.#bar(row, fill, edge, 4);
+    if (table.event[row] === event && this.sees(table.start[row], table.end[row])) this.#bar(row, fill ?? `${OUTCOMES[table.outcome[row]]}-bar`, edge, 4);
   }
 
   #who(row) {

@@ -16,25 +16,29 @@ class Link(msgspec.Struct, frozen=True):
     Attributes:
         source, target: indexes of their invocations.
         reason: the words that stand between the two, such as "read x before the write of".
+        because: the same as a sentence, with the processes and values.
     """
 
     source: int
     target: int
     reason: str
+    because: str = ""
 
 
 class Blame(msgspec.Struct, frozen=True, omit_defaults=True):
     """The operation whose answer contradicts the other operations of a witness.
 
     Attributes:
-        event: index of its invocation.
+        event: index of one of its events.
         got: what it saw, as text; empty if that is no single value.
         expected: the newest value that the witness shows before it began, as text; empty if there is none.
+        why: what is wrong with its answer, as a short sentence; it may be empty.
     """
 
     event: int
     got: str = ""
     expected: str = ""
+    why: str = ""
 
 
 class Held(msgspec.Struct, frozen=True):

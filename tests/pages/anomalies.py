@@ -70,6 +70,7 @@ def _page(name: str, file: str, anomaly: AnomalyView) -> str:
         return textwrap.fill(text.replace("[", "\\["), 120, subsequent_indent=indent, break_on_hyphens=False)
 
     steps = [f"{step.text} **{step.objection}**" if step.objection else step.text for step in anomaly.steps]
+    steps += anomaly.circle
     parts = [
         f"# {name.capitalize()}",
         fill(f"**The rule:** {kinds()[name].rule}"),

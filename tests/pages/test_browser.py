@@ -148,7 +148,7 @@ def test_the_lists_lead_to_the_runs(page: Page, server: Server, runs: Runs) -> N
     page.get_by_role("button", name="Filter").click()
     expect(page.locator("h1")).to_have_text("3 runs")
     is_accessible(page)
-    page.get_by_role("button", name="Run again").last.click()
+    page.get_by_role("button", name="Copy").last.click()
     expect(page.get_by_text("Copied")).to_be_visible()
     assert page.evaluate("navigator.clipboard.readText()").endswith("--option bug=stale-reads")
     for box in page.get_by_role("checkbox").all()[::2]:
@@ -204,10 +204,13 @@ def test_hostile_texts_stay_texts(page: Page, server: Server, store: Path, tmp_p
         expect(page.locator(place)).to_contain_text("<script>alert(1)")
     assert len(page.content()) < 200_000
     assert page.evaluate("document.documentElement.scrollWidth") <= 800
-    folder.write(REPORT, "<script>alert(3)</script>" + render(*evil_run()))
+    folder.write(REPORT, render(*evil_run()).replace("<main>", "<main><script>alert(3)</script>"))
     page.reload()
     expect(page.locator("#shown")).to_have_text("1 operations.")
     expect(page.locator("img")).to_have_count(0)
+    assert "alert(3)" in page.content()
+    folder.write(REPORT, render(*evil_run()).replace("<main>", "<META http-equiv=refresh content='0;/tests'>"))
+    assert "refresh" not in page.request.get(page.url).text()
 
 
 def test_a_broken_run_says_what_is_broken(page: Page, server: Server, store: Path) -> None:

@@ -14,9 +14,10 @@ from kingslayer.op import Op
 from kingslayer.reports import excerpt
 from kingslayer.reports.anomalies import AnomalyView, groups, views
 from kingslayer.reports.drawing import SPANS_MAX
+from kingslayer.reports.html import render
 from kingslayer.reports.logs import merge
 from kingslayer.reports.text import explain
-from kingslayer.verdict import Anomaly, Blame
+from kingslayer.verdict import Anomaly, Blame, Summary
 from tests.pages.anomalies import examples
 from tests.unit.checkers.test_examples_of_the_page import history
 from tests.unit.reports.sample import sample
@@ -34,18 +35,42 @@ def test_a_stale_read_in_steps() -> None:
     found = view("write 44; write 47; read → 44")
     assert [step.text for step in found.steps] == [
         "At 0.200 s, process 0 (through n1) wrote 44.",
-        "200 ms later, process 2 (through n1) wrote 47.",
-        "200 ms later, process 4 (through n1) read 44.",
+        "400 ms later, process 2 (through n1) wrote 47.",
+        "400 ms later, process 4 (through n1) read 44.",
     ]
     assert [bool(step.objection) for step in found.steps] == [False, False, True]
     assert found.drawing is not None
-    assert found.drawing.marks.note == "got 44, expected 47"
+    assert found.drawing.marks.note == "got 44, expected 47 or newer"
     assert [group.title for group in groups([found, found])] == ["stale read, 2 times"]
 
 
 def test_operations_that_overlap_are_not_told_as_later() -> None:
     """A reader must not take them for ordered."""
     assert examples()["reads disagree"].steps[1].text.startswith("Meanwhile")
+
+
+@pytest.mark.parametrize(
+    ("model", "example", "process"),
+    [
+        ("register", "write 1; write 2; 7 read → 1; read → 1", 7),
+        ("fifo-queue", "enqueue 1; enqueue 2; 7 dequeue → 2; dequeue → 1", 7),
+        ("fifo-queue", "dequeue → 1; enqueue 1", 0),
+        ("set", "read → [1] & fail add 1", 0),
+        ("append", "read → [1]; append 1", 0),
+        ("list-append", '["r","x",[1]] & ["append","x",1] ["append","x",2]', 0),
+    ],
+)
+def test_the_reader_is_blamed(model: str, example: str, process: int) -> None:
+    """Not the operation that ends last."""
+    found = views(checker_for(model).check(history(example)).anomalies, history(example), (), {})[0]
+    assert [f"process {process} " in step.text for step in found.steps if step.objection] == [True]
+
+
+@pytest.mark.parametrize("first_ns", [-(10**9), 10**18])
+def test_plots_begin_with_the_first_event_of_a_file(first_ns: int) -> None:
+    """Other tools count from 1970, or from any moment."""
+    events = [replace(op, time=first_ns + op.index * 10**8) for op in history("write 1; read → 1").events]
+    assert '"duration_s":0.3,' in render(None, History(events), Summary(verdict="valid"), {})
 
 
 def test_events_of_the_same_time_keep_their_order() -> None:
