@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
@@ -138,7 +139,7 @@ class ServerSystem(ABC):
 
         Args:
             nodes: the nodes to wait for, at the same time.
-            reached: looks once whether a node is there.
+            reached: looks once whether a node is there. An OSError means no.
             what: what the server is expected to do, such as "start"; for the message.
             timeout_s: how long to wait at most, in seconds.
 
@@ -152,7 +153,10 @@ class ServerSystem(ABC):
     ) -> None:
         try:
             async with asyncio.timeout(timeout_s):
-                while not await reached(node):
+                while True:
+                    with suppress(OSError):  # also the TimeoutError of one question
+                        if await reached(node):
+                            return
                     if await node.state() == "dead":
                         raise await self._failed(node, what, "its server ended")
                     await asyncio.sleep(POLL_S)
