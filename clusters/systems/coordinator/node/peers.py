@@ -11,7 +11,7 @@ import asyncio
 import hmac
 import json
 import socket
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
 from kingslayer.clusters.systems.coordinator.node.messages import Forward
@@ -20,13 +20,15 @@ from kingslayer.clusters.systems.coordinator.node.wire import (
     LENGTH,
     MalformedError,
     PeerMessage,
+    Piece,
     frame,
     message,
+    pieces,
 )
 from kingslayer.clusters.systems.coordinator.raft.members import Member
 from kingslayer.clusters.systems.coordinator.raft.messages import Append, Install
 
-VERSION: Final = 2
+VERSION: Final = 3
 CONNECT_S: Final = 0.5
 RETRY_S: Final = 0.1
 SILENCE_MS: Final = 1000
@@ -94,6 +96,39 @@ class _Sender(asyncio.Protocol):
     def __init__(self, refused: Complain) -> None:
         self.lost = asyncio.Event()
         self._refused = refused
+        self._pieces: Iterator[bytes] | None = None
+        self._is_full = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport)
+        self._transport = transport
+
+    def send(self, what: PeerMessage) -> bool:
+        """Send a message; return False if that is not possible now. Nothing overtakes a snapshot."""
+        transport = self._transport
+        if self._pieces or transport.is_closing() or transport.get_write_buffer_size() > WAITING_BYTES_MAX:
+            return False
+        if isinstance(what, Install):
+            self._pieces = pieces(what)
+            self._send_pieces()
+        else:
+            transport.write(frame(what))
+        return True
+
+    def _send_pieces(self) -> None:
+        """Send as much of the snapshot as the other side takes now. So no copy of it waits in memory."""
+        while self._pieces and not self._is_full and not self._transport.is_closing():
+            if (piece := next(self._pieces, None)) is None:
+                self._pieces = None
+            else:
+                self._transport.write(piece)
+
+    def pause_writing(self) -> None:
+        self._is_full = True
+
+    def resume_writing(self) -> None:
+        self._is_full = False
+        self._send_pieces()
 
     def data_received(self, data: bytes) -> None:
         self._refused(data[:REASON_BYTES_MAX].decode(errors="replace").partition("\n")[0])
@@ -110,15 +145,11 @@ class _Link:
         self._address = address
         self._hello = identity.hello(node)
         self._complain = complain
-        self._transport: asyncio.Transport | None = None
+        self._connected: _Sender | None = None
 
-    def send(self, data: bytes) -> bool:
-        """Send a frame; return False if that is not possible now."""
-        transport = self._transport
-        if transport is None or transport.is_closing() or transport.get_write_buffer_size() > WAITING_BYTES_MAX:
-            return False
-        transport.write(data)
-        return True
+    def send(self, what: PeerMessage) -> bool:
+        """Send a message; return False if that is not possible now."""
+        return self._connected is not None and self._connected.send(what)
 
     def _sender(self) -> _Sender:
         return _Sender(lambda reason: self._complain(f"node {self._node} refused this node: {reason}"))
@@ -132,11 +163,11 @@ class _Link:
             connection = transport.get_extra_info("socket")
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
             transport.write(self._hello)
-            self._transport = transport
+            self._connected = sender
             await sender.lost.wait()
         except OSError:
             pass  # it is down, or cannot be reached
-        self._transport = None
+        self._connected = None
 
 
 class Peers:
@@ -162,7 +193,7 @@ class Peers:
         """Send a message, once at most. Return False if it was certainly not sent."""
         is_large = isinstance(what, Forward | Install) or (isinstance(what, Append) and bool(what.entries))
         link = self._links.get((target, is_large))
-        return link is not None and link.send(frame(what))
+        return link is not None and link.send(what)
 
     def configure(self, members: Mapping[int, Member]) -> None:
         """Keep connections to these members from now on."""
@@ -212,6 +243,7 @@ class Receiver(asyncio.Protocol):
         self._complain = complain
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
+        self._pieces: list[bytes] = []
         self._source: tuple[int, str] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -251,6 +283,15 @@ class Receiver(asyncio.Protocol):
             end = begin + LENGTH.size + length
             if len(self._buffer) < end:
                 break
-            self._receive(self._source[0], message(bytes(self._buffer[begin + LENGTH.size : end])))
+            self._take(self._source[0], message(bytes(self._buffer[begin + LENGTH.size : end])))
             begin = end
         del self._buffer[:begin]
+
+    def _take(self, source: int, what: PeerMessage | Piece) -> None:
+        """Pass a message on. The pieces of a snapshot are lost with the connection, and Raft sends it again."""
+        if isinstance(what, Piece):
+            self._pieces.append(what.data)
+            return
+        if isinstance(what, Install):
+            what, self._pieces = what._replace(data=b"".join([*self._pieces, what.data])), []
+        self._receive(source, what)

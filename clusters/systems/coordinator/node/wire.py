@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kingslayer.clusters.systems.coordinator.node.messages import (
     Farewell,
@@ -30,17 +30,25 @@ from kingslayer.clusters.systems.coordinator.raft.messages import (
 
 PeerMessage = Message | RequestMessage
 
+
+class Piece(NamedTuple):
+    """A part of a snapshot. The last part comes in the Install that follows on the same connection."""
+
+    data: bytes
+
+
+PIECE_BYTES: Final = 1 << 16
 FRAME_BYTES_MAX: Final = 1 << 30
 """What is longer is no message. One entry holds all requests that came during a flush, so it can be long."""
 ENTRIES_BYTES_MAX: Final = 8 << 20
 """An Append has as many of its entries as fit into this, and one at least. The leader notices, and sends the others."""
 
 LENGTH: Final = struct.Struct("<I")
-_KINDS: Final[tuple[type[PeerMessage], ...]] = (
+_KINDS: Final[tuple[type[PeerMessage | Piece], ...]] = (
     VoteRequest, VoteReply, Append, AppendReply, Install, TakeOver, Forward, Refusal, ReadRequest, ReadReply,
-    Greeting, Farewell,
+    Greeting, Farewell, Piece,
 )  # fmt: skip
-_WITH_DATA: Final = (Append, Forward, Install)
+_WITH_DATA: Final = (Append, Forward, Install, Piece)
 _NUMBERS: Final = [struct.Struct(f"<B{len(kind._fields) - (kind in _WITH_DATA)}q") for kind in _KINDS]
 _NUMBER_OF: Final = {kind: number for number, kind in enumerate(_KINDS)}
 
@@ -49,13 +57,13 @@ class MalformedError(Exception):
     """These bytes are no message."""
 
 
-def frame(message: PeerMessage) -> bytes:
+def frame(message: PeerMessage | Piece) -> bytes:
     """Return a message with its length before it."""
     kind = _NUMBER_OF[type(message)]
     fields: tuple[int, ...]
     if isinstance(message, Append):
         fields, data = message[:-1], _encoded(message.entries)
-    elif isinstance(message, Forward | Install):
+    elif isinstance(message, Forward | Install | Piece):
         fields, data = message[:-1], message.data
     else:
         fields, data = message, b""
@@ -63,7 +71,15 @@ def frame(message: PeerMessage) -> bytes:
     return LENGTH.pack(len(numbers) + len(data)) + numbers + data
 
 
-def message(body: bytes) -> PeerMessage:
+def pieces(snapshot: Install) -> Iterator[bytes]:
+    """Yield the frames of a snapshot, each with at most PIECE_BYTES of it (§5.1)."""
+    *starts, last = range(0, len(snapshot.data) or 1, PIECE_BYTES)
+    for start in starts:
+        yield frame(Piece(snapshot.data[start : start + PIECE_BYTES]))
+    yield frame(snapshot._replace(data=snapshot.data[last:]))
+
+
+def message(body: bytes) -> PeerMessage | Piece:
     """Return the message in a frame, without its length.
 
     Raises:
@@ -75,7 +91,7 @@ def message(body: bytes) -> PeerMessage:
         _, *fields = numbers.unpack_from(body)
     except (IndexError, struct.error):
         raise MalformedError("it sent something that is no message") from None
-    if min(fields) < 0:
+    if min(fields, default=0) < 0:
         raise MalformedError("it sent a message with a negative number")
     rest = body[numbers.size :]
     data: list[Any] = [tuple(_entries(rest, fields[2] + 1))] if kind is Append else [rest] if kind in _WITH_DATA else []

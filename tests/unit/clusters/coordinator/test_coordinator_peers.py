@@ -141,7 +141,7 @@ def test_a_member_is_heard() -> None:
     ("line", "reason"),
     [
         (hello(cluster="two"), "it has the cluster 'two', and not 'one'"),
-        (hello(version=1), "it has the version 1, and not 2"),
+        (hello(version=1), "it has the version 1, and not 3"),
         (hello(founders="127.0.0.1:1"), "it was started with the members '127.0.0.1:1', and not"),
         (hello(target=3), "it looks for node 3, and this is node 1"),
         (hello(secret="guess"), "it has another secret"),
