@@ -26,6 +26,9 @@ HEALTHY_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 0.5
 JOIN_TRIES: Final = 5
 
+_NO_MEMORY: Final = "MemoryError|can't start new thread|Cannot allocate memory|failed to map segment"
+"""How Python says that it got no memory. The fault `process` causes that on purpose, and a node may end then."""
+
 _ROLES: Final = {
     "leader": "leader",
     "follower": "follower",
@@ -79,7 +82,7 @@ class Coordinator(MemberSystem):
     port = CLIENT_PORT
     backends = ("docker", "netns", "memory")
     log_patterns: ClassVar = {
-        "unexpected error": r"^(?!MemoryError\b)[\w.]*(Error|Exception)\b",  # the end of a traceback
+        "unexpected error": rf"^(?!.*({_NO_MEMORY}))[\w.]*(Error|Exception)\b",  # the end of a traceback
         "corruption": " damaged data: ",
         "divergence": " wrong state: ",
     }
