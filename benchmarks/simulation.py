@@ -1,0 +1,37 @@
+"""How fast simulated runs are, and whether they replay: python -m benchmarks.simulation [processes]."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+from subprocess import run
+
+from kingslayer.harness.campaign import COMMAND
+
+SEEDS = 8
+
+
+def simulate(words: str, hash_seed: int = 0) -> tuple[float, str]:
+    """Return how many seconds a valid run takes, with its check and its report, and the digest of its history."""
+    with tempfile.TemporaryDirectory() as store:
+        argv = [*COMMAND, "run", "coordinator", "--backend", "memory", "--store", store, *words.split()]
+        start = time.perf_counter()
+        run(argv, env=os.environ | {"PYTHONHASHSEED": str(hash_seed)}, capture_output=True, check=True)  # noqa: S603
+        return time.perf_counter() - start, hashlib.sha256(Path(store, "latest/history.jsonl").read_bytes()).hexdigest()
+
+
+def main(processes: int = 100) -> None:
+    """Print the figures."""
+    times_s = sorted(simulate(f"--time-limit 30 --rate 200 --seed {seed}")[0] for seed in range(SEEDS))
+    print(f"five nodes, 30 virtual seconds, 200 operations/s: {', '.join(f'{each:.1f}' for each in times_s)} s")
+    words = "--nodes 3 --nemesis all --time-limit 10 --interval 1 --rate 50 --seed 4"
+    digests = {simulate(words, number)[1] for number in range(processes)}
+    print(f"different histories of one seed in {processes} processes with different PYTHONHASHSEED: {len(digests)}")
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
