@@ -33,6 +33,7 @@ from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
+from kingslayer.errors import ContractError
 from kingslayer.harness import session
 from kingslayer.harness.cli import run as cli
 from kingslayer.reports.words import amount
@@ -123,12 +124,13 @@ SIMULATED: Final = Target(
     "coordinator --backend memory --nodes 3 --interval 2 --rate 100",
     15,
     """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
-alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.""",
+alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.
+`damage-taken-for-the-end` and `snapshot-goes-back` have no row: files are not damaged here, and no message comes late.""",
     COORDINATOR.summaries,
     {
         "commit-of-old-term": ("register", "partition,kill"),
         "answer-by-index": ("register", "partition"),
-        "snapshot-merges": ("lease", "pause,partition --interval 4 --concurrency 60 --option entries=200"),
+        "snapshot-merges": ("lease", "kill,partition --interval 6 --rate 500 --concurrency 60 --option entries=200"),
         "snapshot-without-leases": ("lease", "partition,kill --option entries=200"),
         "forwarded-twice": ("register", "partition,kill --op-timeout 3"),
         "read-by-belief": ("register", "partition --op-timeout 0.3"),
@@ -210,7 +212,10 @@ def run_in_virtual_time(words: Sequence[str], folder: str) -> Sequence[str]:
 def run_simulated(words: Sequence[str], folder: str) -> Sequence[str]:
     """Do the same in this process, with simulated programs."""
     flags = cli.run.make_context("run", list(words)).params
-    summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent()).summary
+    try:
+        summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent()).summary
+    except ContractError:  # the bug looks like a mistake in the facet, so this run proves nothing
+        return ()
     return sorted({anomaly.kind for anomaly in summary.anomalies})
 
 

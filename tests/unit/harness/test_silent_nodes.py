@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -69,9 +71,8 @@ def test_a_silent_node_is_described() -> None:
     said: list[str] = []
     silent, took_s = wait(Memory(), hang, tell=said.append)
     assert took_s == pytest.approx(PATIENCE_S, abs=1)
-    assert silent == {
-        "n2": Silence("ready() returned False", "paused", waited_s=PATIENCE_S, log=("start 1: memory-register",))
-    }
+    assert silent == {"n2": Silence("ready() returned False", "paused", waited_s=PATIENCE_S, log=(ANY,))}
+    assert silent["n2"].log[0].endswith(" start 1: memory-register")
     assert said == ["  n2 did not serve yet: waiting for up to 30 s, longer if the machine is busy"]
 
 
@@ -80,7 +81,7 @@ class Crashing(Memory):
 
     async def start(self, node: Node) -> None:
         await super().start(node)
-        if len(await node.read("server.log")) > len("start 1: memory-register\n"):
+        if b"start 2: " in await node.read("server.log"):
             await node.signal(9)
 
 
@@ -212,7 +213,9 @@ def test_a_run_whose_nodes_never_serve_again_is_invalid(tmp_path: Path) -> None:
     summary, history = virtual_runs.run(config("Hanging", nemesis=("kill",), concurrency=1), tmp_path)
     assert (summary.verdict, summary.exit_code) == ("invalid", 1)
     assert {anomaly.kind for anomaly in summary.anomalies} == {"never recovered"}
-    assert "its server is running; its log ends with: start 1" in " ".join(explain(summary, history)).replace("  ", "")
+    assert re.search(
+        "its server is running; its log ends with: [-:. 0-9]+ start 1", " ".join(explain(summary, history, 999))
+    )
     (tmp_path / "valid").mkdir()
     assert virtual_runs.run(config("Hanging", nemesis=("partition",)), tmp_path / "valid")[0].verdict == "valid"
 

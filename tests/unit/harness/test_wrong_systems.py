@@ -195,6 +195,7 @@ def test_a_mistake_that_hides_the_system_accuses_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str, calls: int, verdict: str
 ) -> None:
     """No node seems to serve, or no operation succeeds, but that is no proof of anything."""
+    monkeypatch.setattr("kingslayer.harness.recovery.load", lambda: 1.0)  # a busy machine would be another reason
     summary = rudely(monkeypatch, tmp_path, method, KeyError, calls)
     assert (summary.verdict, summary.anomalies) == (verdict, ())
     assert "raised KeyError: 0 at rude_system.py:" in f"{summary.error} {summary.reasons}"
