@@ -125,7 +125,8 @@ SIMULATED: Final = Target(
     15,
     """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
 alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.
-`damage-taken-for-the-end` and `snapshot-goes-back` have no row: files are not damaged here, and no message comes late.""",
+`damage-taken-for-the-end` and `snapshot-goes-back` have no row: files are not damaged here, and no message comes
+late.""",
     COORDINATOR.summaries,
     {
         "commit-of-old-term": ("register", "partition,kill"),

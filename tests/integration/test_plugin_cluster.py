@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from tests.integration.conftest import MOSTLY_NETNS
@@ -46,5 +47,5 @@ def test_plugin(backend_name: str, tmp_path: Path) -> None:
     done = run_pytest(tmp_path, *options, "--cluster-nemesis=partition,kill", "-k", "stale or hand or promises and set")
     assert done.returncode == 1, done.stdout
     assert "1 failed, 2 passed" in done.stdout
-    assert "AnomalyFound: INVALID: " in done.stdout
+    assert re.search(r"AnomalyFound: .* on key .*\nE +INVALID: ", done.stdout)
     assert "2/2 faults verified (" in done.stdout
