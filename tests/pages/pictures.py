@@ -48,6 +48,7 @@ def main(store: Path) -> None:
         ):
             page.goto(url)
             save(page, name, 760)
+        page.fill("#search", "term")
         page.locator("[data-zoom]").first.click()
         save(page, "timeline", 1000)
         argv = [stage.COMMAND, "run", "coordinator", "--time-limit", "20", "--seed", "1", "--store", str(store)]
