@@ -98,12 +98,12 @@ class Index:
     def _read(self, runs: list[tuple[str, str]]) -> None:
         paths = (self._store.joinpath(*run) for run in runs)
         rows = [listing.read(RunFolder(path)) for path in paths if os.path.isdir(path)]
-        self._sql(f"REPLACE INTO runs VALUES ({', '.join('?' * len(Listed._fields))})", rows)  # noqa: S608 (only marks)
+        self._sql(f"REPLACE INTO runs VALUES ({', '.join('?' * len(Listed._fields))})", rows)  # noqa: S608 (it adds only placeholders)
 
     def _select(self, columns: str, filters: Filters, rest: str) -> list[Any]:
         tests = {name: f"{name} = ?" for name in CHOICES} | {"anomaly": "instr(anomaly, ?)"}
         where = " AND ".join(tests[name] for name in filters) or "true"
-        return self._sql(f"SELECT {columns} FROM runs WHERE {where} {rest}", (*filters.values(),))  # noqa: S608 (our words)
+        return self._sql(f"SELECT {columns} FROM runs WHERE {where} {rest}", (*filters.values(),))  # noqa: S608 (values are bound)
 
     def _sql(self, statement: str, values: tuple[Any, ...] | list[Any] = ()) -> list[Any]:
         """Do a statement once, or for each element of a list, and return its rows."""

@@ -2,7 +2,7 @@
 
     python -m tests.attacks.bugs [BUG …]
 
-It searches five times for each bug. A search does runs until one is invalid, four at most. Each row gets into the page
+It searches five times for each bug. A search does a few runs, until one is invalid. Each row gets into the page
 as soon as it is known, so the command can be interrupted: it measures the bugs that the page lacks. With names, it
 measures those again. All bugs take some four hours on two cores, and those of the system `memory` a few minutes.
 """

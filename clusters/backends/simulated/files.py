@@ -87,7 +87,7 @@ def _while_alive(process: Process, real: Any, *args: Any, **options: Any) -> Non
 
 
 def _require_alive(process: Process) -> None:
-    """The `finally` blocks of a killed process still run here. They must change nothing."""
+    """Refuse a killed process. Its `finally` blocks still run here, and must change no file."""
     if not process.is_alive:
         raise ProcessLookupError("this process was killed")
 

@@ -203,7 +203,7 @@ class Process:
         return handler is not None
 
     def stop(self) -> None:
-        """Make no calls until `resume` was called as often."""
+        """Make no more calls. Each `stop` needs its own `resume`."""
         self._stops += 1
 
     def resume(self) -> None:
