@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from kingslayer.clusters.systems.coordinator.machine.keys import Change
+from kingslayer.clusters.systems.coordinator.node.watches import PART_CHARACTERS, Watch
 from tests.contract.local_coordinator import Asking
 from tests.contract.local_node import LocalNode
 
@@ -48,6 +51,12 @@ LOCKS: list[tuple[int, str, str, Any]] = [
     (400, "PUT", "/keys/held", {"value": 2, "fi": 7}),
     (400, "PUT", "/leases/ENDED", {"ttl_s": -5}),
     (400, "DELETE", "/leases/mine", None),
+    (400, "PUT", "/keys/held?if=7", {"value": 2}),
+    (400, "DELETE", "/keys/held?if=7", None),
+    (400, "PUT", "/keys", {"value": 2}),
+    (400, "POST", "/leases/7", {"ttl_s": 5}),
+    (400, "POST", "/transactions", {"parts": [["w", "k" * 4097, 1]]}),
+    (400, "POST", "/members", {"address": "::1%a..b:7419"}),  # to connect there would end every node
     (405, "PATCH", "/keys/held", {"value": 2}),
 ]
 TASKS: list[tuple[int, str, str, Any]] = [
@@ -70,6 +79,7 @@ TASKS: list[tuple[int, str, str, Any]] = [
     (400, "POST", "/tasks/", {}),
     (400, "POST", "/tasks/new", {"priority": "high"}),
     (400, "POST", "/tasks/new", {"type": 7}),
+    (400, "POST", "/tasks/new", {"type": []}),
     (400, "POST", "/tasks/new", {"capabilities": "x"}),
     (400, "POST", "/tasks/new", {"excluded": [1]}),
     (400, "POST", "/tasks/new", {"affinity": {}}),
@@ -89,7 +99,7 @@ TASKS: list[tuple[int, str, str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize(("status", "method", "path", "body"), [*LOCKS, *TASKS], ids=str)
+@pytest.mark.parametrize(("status", "method", "path", "body"), [*LOCKS, *TASKS], ids=lambda value: str(value)[:70])
 def test_an_impossible_request_changes_nothing(node: Asking, status: int, method: str, path: str, body: Any) -> None:
     """Its status says that it never happens, its answer says why, and the state stays as it was."""
     path = path.replace("ENDED", str(node.ended))
@@ -99,3 +109,19 @@ def test_an_impossible_request_changes_nothing(node: Asking, status: int, method
     got, answer = node.ask(method, path, body)
     assert (got, answer.keys() >= {"error"}) == (status, True), answer
     assert node.state() == before
+
+
+def test_a_claim_ends_although_nobody_writes(node: Asking) -> None:
+    """The cluster's time passes only with entries of the log, so the leader adds one."""
+    node.done("POST", "/tasks/short", {"timeout_s": 0.05})
+    node.done("POST", "/claims/short", {"worker": "w"})
+    end_s = time.monotonic() + 20
+    while node.done("GET", "/tasks/short")["state"] == "claimed":
+        assert time.monotonic() < end_s
+
+
+def test_a_watch_tells_all_changes_of_one_revision() -> None:
+    """Also after a change of another key, and after one that fills a whole part."""
+    changes = [Change(1, "a", "1"), Change(1, "w1", "1" * PART_CHARACTERS), Change(1, "w2", "1"), Change(2, "w3", "1")]
+    watch = Watch("w", 1)
+    assert [watch.tell(changes).count("\n") for _ in range(3)] == [2, 1, 0]

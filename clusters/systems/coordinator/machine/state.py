@@ -114,8 +114,8 @@ class State:
     @property
     def next_end(self) -> int | None:
         """When something ends by itself; None if nothing does."""
-        ends = [end for end in (self.leases.next_end, self.queues.next_end) if end is not None]
-        return min(ends) if ends else None
+        ends = (self.leases.next_end, self.queues.next_end, self.tasks.next_end(self.time))
+        return min([end for end in ends if end is not None], default=None)
 
     def digest_at(self, index: int) -> int | None:
         """Return the digest after an entry; None if it is not kept any more, or was not applied yet."""
@@ -174,12 +174,13 @@ class State:
                     self._set(key, more[0], more[1], None)
                 elif name != "if":
                     found = self.keys.between(key, more[0])
-                    seen.append(", ".join(f"[{json.dumps(each)}, {at.text}, {at.revision}]" for each, at in found))
+                    entries = ", ".join(f"[{json.dumps(each)}, {at.text}, {at.revision}]" for each, at in found)
+                    seen.append(f"[{entries}]")
                     for each, _ in found if name == "delete" else ():
                         self._detach(each)
                         self._changed(self.keys.remove(each))
                         removed.append(each)
-        result = Outcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [[{"], [".join(seen)}]]}}')
+        result = Outcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(seen)}]}}')
         for key in removed:
             if self.keys.get(key) is None:
                 self._give_to_next(key)

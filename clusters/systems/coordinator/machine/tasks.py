@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from heapq import heappop, heappush
 from typing import Any, Final
 
 SUBMITTED: Final = "submitted"
@@ -67,6 +68,7 @@ class Tasks:
         self.all: dict[str, Task] = {}
         self._open: dict[str, Task] = {}
         self._last_worker: dict[str, str] = {}
+        self._ends: list[tuple[int, str, int]] = []  # a heap with end, task and epoch of the claims
 
     def dump(self) -> Any:
         """Return everything as JSON."""
@@ -82,6 +84,16 @@ class Tasks:
             self.all[task.id] = task
             if task.state != COMPLETED:
                 self._open[task.id] = task
+                heappush(self._ends, (task.end, task.id, task.epoch))
+
+    def next_end(self, now: int) -> int | None:
+        """Return when the next claim ends by itself; None if there is no valid claim."""
+        self._drop_ended(now)
+        return self._ends[0][0] if self._ends else None
+
+    def _drop_ended(self, now: int) -> None:
+        while self._ends and self.held(*self._ends[0][1:], now) is None:
+            heappop(self._ends)
 
     def submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Task:
         """Add a task."""
@@ -112,6 +124,8 @@ class Tasks:
         task.state, task.worker = CLAIMED, worker
         task.epoch += 1
         task.end = now + task.wanted["timeout"]
+        self._drop_ended(now)
+        heappush(self._ends, (task.end, task.id, task.epoch))
         if task.wanted["affinity"]:
             self._last_worker[task.wanted["affinity"]] = worker
 

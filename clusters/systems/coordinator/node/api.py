@@ -35,6 +35,7 @@ from kingslayer.clusters.systems.coordinator.node.requests import (
     Route,
     canonical,
     check_fields,
+    checked_key,
     microseconds,
     whole,
 )
@@ -42,7 +43,6 @@ from kingslayer.clusters.systems.coordinator.node.task_api import TASK_ROUTES
 from kingslayer.clusters.systems.coordinator.node.transaction_api import TRANSACTION_ROUTES
 
 NOT_ALLOWED: Final = 405
-KEY_BYTES_MAX: Final = 4096
 LEVELS_MAX: Final = 100
 WAIT_US_MAX: Final = 4_000_000
 """A request can wait so long for a key. The node answers every request somewhat later than this."""
@@ -68,6 +68,10 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     if route is None:
         known = _ROUTES.get(kind) or [f"/{one}" for one in (*_ROUTES, "changes")]
         raise BadRequestError(f"{method} {path}: there is no such request, only {', '.join(known)}", NOT_ALLOWED)
+    if query and method != "GET":
+        raise BadRequestError(f"{method} takes its fields in the body, and not after a question mark")
+    if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
+        raise BadRequestError(f"POST /{kind} takes no name")
     fields = _query(query) if method == "GET" else _object(body)
     check_fields(fields, route.fields)
     try:
@@ -140,8 +144,7 @@ def _post_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str,
 
 
 def _value(key: str, fields: Mapping[str, Any]) -> str:
-    if len(key.encode()) > KEY_BYTES_MAX:
-        raise BadRequestError(f"the key has more than {KEY_BYTES_MAX} bytes")
+    checked_key(key)
     if "value" not in fields:
         raise BadRequestError('"value" is missing')
     return canonical(fields["value"])

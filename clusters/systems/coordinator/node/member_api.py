@@ -30,18 +30,25 @@ def _members(replica: Replica, client: Hashable, name: str, fields: Fields) -> N
 
 
 def _add(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
-    address = text(fields.get("address"), "address")
-    ip, _, port = address.rpartition(":")
-    try:
-        ipaddress.ip_address(ip)
-    except ValueError:
-        raise BadRequestError('"address" is no IP:PORT') from None
-    if not 0 < whole(port, "address") < 1 << 16:
-        raise BadRequestError('"address" has no port from 1 to 65535')
+    address = _address(text(fields.get("address"), "address"))
     votes = fields.get("votes", True)
     if type(votes) is not bool:
         raise BadRequestError('"votes" is neither true nor false')
     replica.write(client, ["member", "add", address, JOINING if votes else LEARNER])
+
+
+def _address(given: str) -> str:
+    """Return IP:PORT in its usual form, so that no two members get one address."""
+    ip, _, port = given.rpartition(":")
+    try:
+        ip = str(ipaddress.ip_address(ip))
+    except ValueError:
+        raise BadRequestError('"address" is no IP:PORT') from None
+    if "%" in ip:
+        raise BadRequestError('"address" has a zone, which means nothing to other machines')
+    if not 0 < whole(port, "address") < 1 << 16:
+        raise BadRequestError('"address" has no port from 1 to 65535')
+    return f"{ip}:{int(port)}"
 
 
 def _remove(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:

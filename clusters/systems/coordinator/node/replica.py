@@ -212,7 +212,7 @@ class Replica:
             self._forwarded = []
 
     def something_ends(self, time: int) -> bool:
-        """Say whether an entry with this stamp is needed, because a lease or a wait ends by it."""
+        """Say whether an entry with this stamp is needed, because a lease, a claim or a wait ends by it."""
         next_end = self.state.next_end
         return next_end is not None and self._stamped < next_end <= time
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
 from kingslayer.clusters.systems.coordinator.node.replica import Replica
 
+KEY_BYTES_MAX: Final = 4096
 BAD_REQUEST: Final = 400
 TIME_S_MAX: Final = 10 * 365 * 24 * 3600
 """Ten years: longer times are mistakes."""
@@ -101,3 +102,15 @@ def texts(value: Any, name: str) -> list[str]:
     if type(value) is not list:
         raise BadRequestError(f'"{name}" is no list')
     return [text(one, name) for one in value]
+
+
+def checked_key(value: Any) -> str:
+    """Return a key.
+
+    Raises:
+        BadRequestError: it is no text, or empty, or too long.
+    """
+    key = text(value, "the key")
+    if len(key.encode()) > KEY_BYTES_MAX:
+        raise BadRequestError(f"the key has more than {KEY_BYTES_MAX} bytes")
+    return key

@@ -2,7 +2,7 @@
 
 | request | body | does |
 |---|---|---|
-| `POST /tasks/ID` | `priority`, `payload`, …, all optional | submits a task; see facet_values.Task for its fields |
+| `POST /tasks/ID` | `priority`, `payload`, …, all optional | submits a task; see docs/coordinator.md for its fields |
 | `GET /tasks/ID` | | returns its status, linearizably |
 | `POST /claims` | `{"worker": …, "capabilities": […]}` | claims the best task |
 | `POST /claims/ID` | the same | claims this task |
@@ -37,7 +37,7 @@ def _submit(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
     if type(priority) is not int or abs(priority) >= 1 << 53:
         raise BadRequestError('"priority" is no whole number')
     wanted: dict[str, Any] = {
-        "type": text(fields["type"], "type") if fields.get("type") else "",
+        "type": text(fields["type"], "type") if fields.get("type", "") != "" else "",
         "priority": priority,
         "payload": fields.get("payload"),
         "capabilities": texts(fields.get("capabilities", []), "capabilities"),

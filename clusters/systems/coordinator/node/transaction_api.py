@@ -20,6 +20,7 @@ from kingslayer.clusters.systems.coordinator.node.requests import (
     Fields,
     Route,
     canonical,
+    checked_key,
     text,
     whole,
 )
@@ -51,7 +52,7 @@ def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]
         if checks is None or len(part) != 2 + len(checks):
             raise BadRequestError(f"{canonical(part)[:100]} is no part of such a request")
         checked.append(
-            [part[0], text(part[1], "the key"), *(check(at) for check, at in zip(checks, part[2:], strict=True))]
+            [part[0], checked_key(part[1]), *(check(at) for check, at in zip(checks, part[2:], strict=True))]
         )
     return checked
 

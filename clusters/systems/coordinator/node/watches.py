@@ -45,11 +45,11 @@ class Watch:
     def tell(self, changes: Iterable[Change]) -> str:
         """Return the lines for those of the changes that were not told yet, but only for some if they are long.
 
-        If there are no more, it returns "".
+        The changes of one revision stay together. If there are no more, it returns "".
         """
-        lines, size = list[str](), 0
+        lines, size, first = list[str](), 0, self.next
         for revision, key, text in changes:
-            if revision >= self.next and size < PART_CHARACTERS:
+            if revision >= first and (size < PART_CHARACTERS or revision < self.next):
                 self.next = revision + 1
                 if key.startswith(self._prefix):
                     what = '"removed": true' if text is None else f'"value": {text}'
