@@ -74,7 +74,8 @@ bench: .venv/.kernels  ## measure every figure that the docs give
 nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified, and how long it takes, as a table
 	$(BIN)/python -m benchmarks.nemeses
 
-fuzz: .venv/.kernels  ## the checkers against the brute-force oracle, and the simulated coordinator, for SECONDS=… or until it is interrupted
+fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted
+	$(BIN)/python -m tests.simulation.runs $(RUNS)
 	$(BIN)/python -m tests.simulation $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
 

@@ -112,6 +112,7 @@ class Run:
         store: folder of all runs.
         observer: receives the progress.
         stop: ends the run early. Faults are still healed, and the history is checked and stored.
+        has_report: whether report.html is written.
     """
 
     cluster: Cluster
@@ -121,6 +122,7 @@ class Run:
     store: Path
     observer: Observer
     stop: Stop
+    has_report: bool = True
 
     async def execute(self) -> Result:
         """Do the run, and check what was recorded, whatever ended the run.
@@ -203,8 +205,9 @@ class Run:
         path = result.folder.path
         try:
             result.folder.write_json(files.VERDICT, result.summary)
-            with interruptible():
-                write_report(result.folder, result.history, result.summary)
+            if self.has_report:
+                with interruptible():
+                    write_report(result.folder, result.history, result.summary)
         except KeyboardInterrupt:
             self.observer.warn(f"stopped before the report was written; write it with `kingslayer report {path}`")
         except Exception as error:

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
+import signal
 import tempfile
 from collections import Counter
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, closing, suppress
+from itertools import cycle
+from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
-from kingslayer.errors import UsageError
-from kingslayer.harness import campaign
+from kingslayer.errors import ClusterError, UsageError, describe
+from kingslayer.harness import session
 from kingslayer.harness.registry import find_system
+from kingslayer.verdict import Summary
 
 VIRTUAL: Final = "memory"
 """The backend whose time is virtual. Only there does a seed replay its run exactly."""
@@ -41,19 +46,66 @@ def search(config: RunConfig, seeds: int, tell: Callable[[str], None]) -> int | 
     if backend != VIRTUAL:
         hint = f"add --backend {VIRTUAL}, or use `kingslayer campaign`"
         raise UsageError(f"--seeds is for runs in virtual time, and not for the backend {backend}", hint)
+    session.check_run(config)
     configs = [replace(config, seed=config.seed + number) for number in range(seeds)]
     found: Counter[str] = Counter()
     undecided: int | None = None
-    with (
-        tempfile.TemporaryDirectory() as store,
-        closing(campaign.execute(configs, Path(store), os.cpu_count() or 1)) as outcomes,
-    ):
-        for outcome in outcomes:
-            found[outcome.summary.verdict] += 1
-            if outcome.summary.verdict == "invalid":
-                return outcome.config.seed
-            if outcome.summary.verdict != "valid" and undecided is None:
-                undecided = outcome.config.seed
+    with closing(simulate(configs)) as summaries:
+        for seed, summary in enumerate(summaries, config.seed):
+            found[summary.verdict] += 1
+            if summary.verdict == "invalid":
+                return seed
+            if summary.verdict != "valid" and undecided is None:
+                undecided = seed
             if found.total() % TELL_EVERY == 0 or found.total() == seeds:
                 tell(f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}")
     return undecided
+
+
+def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
+    """Do runs in virtual time, with one process on each processor. Yield their results in order, and store nothing.
+
+    Raises:
+        ClusterError: one of these processes has died.
+    """
+    jobs = min(len(os.sched_getaffinity(0)), len(configs))
+    context = multiprocessing.get_context("spawn")
+    with ExitStack() as stack:
+        pipes = []
+        for job in range(jobs):
+            ours, theirs = context.Pipe(duplex=False)
+            worker = context.Process(target=_work, args=(configs[job::jobs], theirs))
+            with theirs:
+                worker.start()
+            stack.callback(worker.join)
+            stack.callback(worker.terminate)
+            pipes.append(stack.enter_context(ours))
+        for config, pipe in zip(configs, cycle(pipes)):
+            try:
+                yield pipe.recv()
+            except EOFError:
+                raise ClusterError("the process of a run has died", f"try it alone: {config.command()}") from None
+
+
+def _work(configs: Sequence[RunConfig], results: Connection) -> None:
+    """Do runs for as long as somebody reads their results."""
+    os.setpgrp()  # Ctrl-C is for the parent
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with suppress(BrokenPipeError, KeyboardInterrupt):
+        for config in configs:
+            with tempfile.TemporaryDirectory() as store:
+                try:
+                    summary = session.run(config, Path(store), _Quiet(), has_report=False).summary
+                except Exception as error:  # the replay of this seed shows it in full
+                    summary = Summary(verdict="error", error=describe(error))
+            results.send(summary)
+    os._exit(0)  # now, or the parent's signal could interrupt Python's own end, which prints a traceback
+
+
+class _Quiet:
+    """An Observer that shows nothing."""
+
+    def _ignore(self, *_: Any, **__: Any) -> None:
+        pass
+
+    phase = progress = warn = verdict = _ignore

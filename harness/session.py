@@ -212,13 +212,14 @@ def check_run(config: RunConfig) -> None:
     check_possible(schedule, config, session.backend, session.system)
 
 
-def run(config: RunConfig, store: Path, observer: Observer) -> Result:
+def run(config: RunConfig, store: Path, observer: Observer, *, has_report: bool = True) -> Result:
     """Start a cluster, do one run on it, and remove the cluster.
 
     Args:
         config: of the run.
         store: folder in which the run is stored.
         observer: receives the progress.
+        has_report: whether report.html is written.
 
     Raises:
         HarnessError: the configuration is wrong, the cluster does not start, or the run fails.
@@ -237,6 +238,6 @@ def run(config: RunConfig, store: Path, observer: Observer) -> Result:
         with stopped_by_signals(stop, observer.warn, may_block_s(session.system)):
             observer.phase(f"starting {config.nodes} nodes")
             async with session.cluster(config, stop, parts_for(families_of(schedule))) as cluster:
-                return await Run(cluster, config, workload, schedule, store, observer, stop).execute()
+                return await Run(cluster, config, workload, schedule, store, observer, stop, has_report).execute()
 
     return run_loop(whole(), session.backend.new_loop(config.seed))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import glob
 import hashlib
 import os
+from collections.abc import Callable
 from typing import Any
 
 from kingslayer.clusters.agent.machine import Machine, Part
@@ -18,19 +19,38 @@ class Files(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self.copies: dict[str, tuple[bytes, int]] = {}  # by path: the content without the zeros at its end, the size
+        self.folder = Folder(lambda: machine.folder)
 
     @as_server()
     def do_copy(self, patterns: list[str]) -> None:
-        self.copies = {}
-        for path in self.matching(patterns):
-            data = content(path)
-            self.copies[path] = data.rstrip(b"\0"), len(data)
+        self.folder.copy(patterns)
 
     @as_server()
     def do_damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
         if self.machine.family():
             raise Refused("the server runs: its files can be damaged only while it is dead")
+        return self.folder.damage(how, patterns, share)
+
+    def heal(self) -> None:
+        self.folder.copies = {}
+
+
+class Folder:
+    """The folder of a node, which may be a simulated one. `path` returns where it is now."""
+
+    def __init__(self, path: Callable[[], str]) -> None:
+        self.path = path
+        self.copies: dict[str, tuple[bytes, int]] = {}  # by path: the content without the zeros at its end, the size
+
+    def copy(self, patterns: list[str]) -> None:
+        """See kingslayer.parts.Files."""
+        self.copies = {}
+        for path in self.matching(patterns):
+            data = content(path)
+            self.copies[path] = data.rstrip(b"\0"), len(data)
+
+    def damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
+        """See kingslayer.parts.Files."""
         paths = self.matching(patterns)
         if not paths:
             raise Refused(f"there is no file {' or '.join(patterns)}")
@@ -41,7 +61,7 @@ class Files(Part):
         if after == before:
             raise Refused(f"the content of {os.path.basename(path)} did not change")
         return {
-            "file": os.path.relpath(path, self.machine.folder),
+            "file": os.path.relpath(path, self.path()),
             "at": at,
             "bytes": [len(before), len(after)],
             "sha256": [hashlib.sha256(data).hexdigest() for data in (before, after)],
@@ -60,10 +80,7 @@ class Files(Part):
 
     def matching(self, patterns: list[str]) -> list[str]:
         """Return the paths of the files that these globs match in the node's folder."""
-        return sorted(path for pattern in patterns for path in glob.glob(os.path.join(self.machine.folder, pattern)))
-
-    def heal(self) -> None:
-        self.copies = {}
+        return sorted(path for pattern in patterns for path in glob.glob(os.path.join(self.path(), pattern)))
 
 
 def damage(path: str, before: bytes, how: str, share: float) -> int:

@@ -84,11 +84,11 @@ COORDINATOR: Final = Target(
     "coordinator --backend netns --nodes 3 --interval 2",
     30,
     """The [coordinator](coordinator.md) runs on three nodes in network namespaces. Few nodes and frequent faults bring
-more changes of the leader. For two bugs, a file says in which order the same faults come.
+more changes of the leader. For four bugs, a file says in which order the same faults come.
 
-`snapshot-goes-back` cannot be found like this: it needs a message that comes late, which connections between real nodes
-prevent. Nor can `learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back`: they need a
-change of the voters during another fault, and kingslayer keeps these apart. `tests/simulation/` shows all of them.""",
+`learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back` cannot be found like this.
+They need a change of the voters during another fault, and kingslayer keeps these apart. `tests/simulation/` shows all
+of them.""",
     {name: bug.summary for name, bug in COORDINATOR_BUGS.items()},
     {
         "vote-not-kept": ("register", "power,kill"),
@@ -103,12 +103,13 @@ change of the voters during another fault, and kingslayer keeps these apart. `te
         "answer-by-index": ("register", "partition"),
         "ack-before-flush": ("register", "power"),
         "damage-taken-for-the-end": ("register", "tests/attacks/damage-after-partition.toml --rate 200"),
+        "snapshot-goes-back": ("register", "tests/attacks/slow-follower.toml --option entries=20"),
         "snapshot-merges": ("lease", "pause,partition --interval 6 --concurrency 60 --option entries=200"),
         "snapshot-without-leases": ("lease", "partition,kill --option entries=200"),
         "forwarded-twice": ("register", "partition,kill --concurrency 60 --rate 1500"),
         "read-by-belief": ("register", "partition,pause --op-timeout 0.3"),
         "read-too-early": ("register", "kill,pause"),
-        "read-by-lease": ("register", "pause,partition --op-timeout 0.3"),
+        "read-by-lease": ("register", "tests/attacks/leader-wakes-alone.toml --op-timeout 0.3"),
         "lease-by-wall-clock": ("lease", "clock"),
         "leases-end-on-waking": ("lease", "pause --interval 6"),
         "new-leader-new-time": ("lease", "partition,pause"),
@@ -124,19 +125,19 @@ SIMULATED: Final = Target(
     "coordinator --backend memory --nodes 3 --interval 2 --rate 100",
     15,
     """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
-alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.
-`damage-taken-for-the-end` and `snapshot-goes-back` have no row: files are not damaged here, and no message comes
-late.""",
+alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.""",
     COORDINATOR.summaries,
     {
         "commit-of-old-term": ("register", "partition,kill"),
         "answer-by-index": ("register", "partition"),
+        "damage-taken-for-the-end": ("register", "tests/attacks/damage-after-partition.toml"),
+        "snapshot-goes-back": ("register", "tests/attacks/slow-follower.toml --rate 200 --option entries=20"),
         "snapshot-merges": ("lease", "kill,partition --interval 6 --rate 500 --concurrency 60 --option entries=200"),
         "snapshot-without-leases": ("lease", "partition,kill --option entries=200"),
         "forwarded-twice": ("register", "partition,kill --op-timeout 3"),
         "read-by-belief": ("register", "partition --op-timeout 0.3"),
         "read-too-early": ("register", "kill,pause"),
-        "read-by-lease": ("register", "pause --op-timeout 0.3 --interval 3"),
+        "read-by-lease": ("register", "tests/attacks/leader-wakes-alone.toml --op-timeout 0.3"),
         "lease-by-wall-clock": ("lease", "clock"),
         "leases-end-on-waking": ("lease", "pause --interval 6"),
         "new-leader-new-time": ("lease", "partition,pause"),
@@ -214,7 +215,7 @@ def run_simulated(words: Sequence[str], folder: str) -> Sequence[str]:
     """Do the same in this process, with simulated programs."""
     flags = cli.run.make_context("run", list(words)).params
     try:
-        summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent()).summary
+        summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent(), has_report=False).summary
     except ContractError:  # the bug looks like a mistake in the facet, so this run proves nothing
         return ()
     return sorted({anomaly.kind for anomaly in summary.anomalies})

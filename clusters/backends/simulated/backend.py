@@ -15,7 +15,7 @@ from typing import NoReturn
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode, Network
 from kingslayer.clusters.backends.simulated.clock import Clock
-from kingslayer.clusters.backends.simulated.disk import Disk
+from kingslayer.clusters.backends.simulated.disk import Disk, Files
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, Link
 from kingslayer.clusters.backends.simulated.process import Process
@@ -61,6 +61,7 @@ class SimulatedNode(MemoryNode):
         self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
         boot_s = self._loop.random.uniform(0, 1e6)
         self.clock = Clock(self._loop.time, boot_s, lambda: self._process.context if self._process else None)
+        self.files = Files(self.folder, self._storage)
         tester = self._new_process()
         self.disk = self.flush_delay = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
 
@@ -145,7 +146,7 @@ class SimulatedBackend(MemoryBackend):
     def __init__(self, run_id: str) -> None:
         super().__init__(run_id)
         self._run_id = run_id
-        for part in ("packets", "clock", "disk", "flush_delay"):
+        for part in ("packets", "clock", "disk", "flush_delay", "files"):
             del self.lacks[part]
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:

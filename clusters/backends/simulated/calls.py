@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import random
 import sys
@@ -30,6 +31,8 @@ FORBIDDEN: Final = frozenset(
     )
 )
 """Events of sys.audit that would leave the simulation."""
+COLLECT_EVERY: Final = 50_000
+"""New objects from one collection of garbage to the next. Python's default costs a simulation much time."""
 
 
 def _clocks() -> Iterator[tuple[Any, str, Replacement]]:
@@ -55,6 +58,8 @@ _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
     (os, "urandom", lambda process, _, count: process.random.randbytes(count)),
     (random, "_urandom", lambda process, _, count: process.random.randbytes(count)),
     (os, "_exit", lambda process, _, code: process.exit(code)),
+    (gc, "collect", lambda *_: 0),  # all simulated processes share one collector
+    (gc, "freeze", lambda *_: None),
 ]
 
 
@@ -117,6 +122,8 @@ def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float, seed: object
             replace(module, name, _in_processes, replacement)
         for name in ("stdout", "stderr"):
             replace(sys, name, _Output)
+        stack.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(COLLECT_EVERY)
         stack.callback(random.setstate, random.getstate())
         random.seed(f"{seed} {loop.time()}")
         yield

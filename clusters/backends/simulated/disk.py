@@ -5,12 +5,18 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from kingslayer.clusters.agent.files import Folder
+from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.backends.simulated.process import Process
-from kingslayer.parts import PowerCut, WriteTest
+from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.errors import ClusterError
+from kingslayer.parts import Damaged, PowerCut, WriteTest
 
 _DATA: Final = b"x" * 100
 
@@ -63,3 +69,20 @@ class Disk:
             file.write(_DATA)
             os.fsync(file)
             file.write(_DATA)
+
+
+class Files:
+    """Implements kingslayer.parts.Files."""
+
+    def __init__(self, folder: str, storage: Storage) -> None:
+        self._folder, self._storage = Folder(lambda: folder), storage
+
+    async def copy(self, patterns: Sequence[str]) -> None:
+        self._folder.copy([*patterns])
+
+    async def damage(self, how: str, patterns: Sequence[str], share: float) -> Damaged:
+        self._storage.flush_all()
+        try:
+            return msgspec.convert(self._folder.damage(how, [*patterns], share), Damaged)
+        except Refused as error:
+            raise ClusterError(str(error), "damage other files, or at another time") from None

@@ -16,9 +16,9 @@ from kingslayer.clusters.backends.simulated.calls import simulated_calls
 from kingslayer.clusters.backends.simulated.process import PROCESS, Call, Process
 from kingslayer.clusters.backends.simulated.scheduler import VirtualTimeLoop
 
-STEPS_S: Final = (0.0002, 0.001, 0.002, 0.004)
+STEPS_S: Final = (0.0005, 0.004, 0.008, 0.009, 0.01, 0.01, 0.011, 0.012)
 """Each run draws one of these. Data travel for one or two steps, and a flush takes up to three. What arrives in the
-same step comes together, as it does for a busy server."""
+same step comes together, as it does for a busy server. So a run with long steps has fewer messages, and costs less."""
 
 
 class SimulatedLoop(VirtualTimeLoop):
@@ -48,12 +48,12 @@ class SimulatedLoop(VirtualTimeLoop):
             super().run_forever()
 
     def soon_after(self, time_s: float, steps: int = 2) -> float:
-        """Return one of the next steps after a time."""
-        return (int(time_s / self._step_s + 0.5) + 1 + int(self.random.random() * steps)) * self._step_s
+        """Return one of the next steps after a time, most often the first."""
+        return (int(time_s / self._step_s + 0.5) + 1 + int(self.random.random() ** 4 * steps)) * self._step_s
 
     def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
         """Call something that belongs to no process, such as the arrival of data."""
-        self.call_at(when, callback, *args, context=self._nobody)
+        self.add_at(when, Call(callback, args, self._nobody, when))
 
     def in_process(self, process: Process | None, callback: Callable[..., Any], *args: Any) -> None:
         """Call something in a process; None is the harness."""

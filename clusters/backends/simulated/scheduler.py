@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import Context, copy_context
 from heapq import heappop, heappush
-from itertools import count
 from typing import Any, Final
 
 from kingslayer.clusters.backends.simulated.process import PROCESS, Call
@@ -28,8 +27,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().__init__()
         self._now_s = 1000.0
         self._calls: deque[Call] = deque()
-        self._timers: list[tuple[float, int, Call]] = []
-        self._numbers = count()
+        self._timers: dict[float, list[Call]] = {}
+        self._times: list[float] = []  # those of the timers, as a heap
         self._is_awake = self._must_stop = False
 
     def time(self) -> float:
@@ -42,9 +41,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def call_at(self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
         call = Call(callback, args, copy_context() if context is None else context, when)
-        heappush(self._timers, (when, next(self._numbers), call))
-        if not self._is_awake:
-            self._wake()
+        self.add_at(when, call)
         return call
 
     def call_later(self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
@@ -53,6 +50,16 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def add(self, call: Call) -> None:
         """Make a call in the next round."""
         self._calls.append(call)
+        if not self._is_awake:
+            self._wake()
+
+    def add_at(self, when: float, call: Call) -> None:
+        """Make a call at a time."""
+        if when in self._timers:
+            self._timers[when].append(call)
+            return
+        self._timers[when] = [call]
+        heappush(self._times, when)
         if not self._is_awake:
             self._wake()
 
@@ -69,17 +76,16 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().call_soon(self._work, context=Context())
 
     def _work(self) -> None:
-        calls, timers = self._calls, self._timers
+        calls, timers, times = self._calls, self._timers, self._times
         try:
             for _ in range(ROUNDS):
-                while timers and timers[0][2].is_cancelled:
-                    heappop(timers)
                 if self._must_stop or not (calls or timers):
                     break
-                if not calls:
-                    self._now_s = max(self._now_s, timers[0][0])
-                while timers and timers[0][0] <= self._now_s:
-                    calls.append(heappop(timers)[2])
+                while times and (not calls or times[0] <= self._now_s):
+                    when = heappop(times)
+                    if due := [call for call in timers.pop(when) if not call.is_cancelled]:
+                        self._now_s = max(self._now_s, when)
+                        calls += due
                 self._round()
         finally:
             self._is_awake = self._must_stop = False

@@ -55,6 +55,8 @@ class Storage:
         if at is None:
             at = found.st_size if flags & os.O_APPEND else os.lseek(descriptor, 0, os.SEEK_CUR)
         if (name := (found.st_dev, found.st_ino)) not in self._unflushed:
+            for flushed in [other for other, (_, writes) in self._unflushed.items() if not writes]:
+                os.close(self._unflushed.pop(flushed)[0])
             self._unflushed[name] = open_file(f"/proc/self/fd/{descriptor}", os.O_RDWR), []
         own, writes = self._unflushed[name]
         writes.append(_Before(at, os.pread(own, found.st_size if count is None else count, at), found.st_size))
@@ -62,8 +64,8 @@ class Storage:
     def flush(self, descriptor: int) -> None:
         """Make the content of a file durable."""
         found = os.fstat(descriptor)
-        if known := self._unflushed.pop((found.st_dev, found.st_ino), None):
-            os.close(known[0])
+        if known := self._unflushed.get((found.st_dev, found.st_ino)):
+            known[1].clear()  # it stays open, because the next write is likely to go there, too
 
     def flush_all(self) -> None:
         """Make all files durable."""

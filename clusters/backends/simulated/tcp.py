@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final, Protocol
 
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
-from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.clusters.backends.simulated.process import PROCESS, Call, Process
 
 BUFFER_BYTES_MAX: Final = 1 << 16
 """A program is asked to pause when more than this has not arrived yet."""
@@ -55,14 +55,16 @@ class Pipe:
 
     def send(self, arrive: Callable[[], None], size: int = 0) -> None:
         """Let something of `size` bytes arrive at the other end, after all that was sent before."""
-        at_s = self._link.tcp_arrival_s(self._loop.time(), size) if self._link.effects else self._loop.time()
-        self._latest_s = max(self._latest_s, self._loop.soon_after(at_s))
-        self._loop.outside(self._latest_s, self._arrive, arrive)
+        loop = self._loop
+        at_s = loop.soon_after(self._link.tcp_arrival_s(loop.time(), size) if self._link.effects else loop.time())
+        if at_s > self._latest_s:
+            self._latest_s = at_s
+        loop.outside(self._latest_s, self._arrive, arrive)
 
     def _arrive(self, arrive: Callable[[], None]) -> None:
         if self._held:
             self._held.append(arrive)
-        elif self.is_open:
+        elif not self._link.is_cut:
             arrive()
         else:
             self._held.append(arrive)
@@ -101,7 +103,7 @@ class End(asyncio.Transport):
         self._protocol: Any = None
         self._is_closing = self._is_lost = self._is_paused = self._asked_to_pause = self._is_checked = False
         self._sent = self._arrived = 0
-        self._unread: deque[Callable[[], None]] = deque()
+        self._unread: deque[bytes] = deque()
         if process is not None:
             process.opened[self] = None
 
@@ -157,7 +159,7 @@ class End(asyncio.Transport):
     def resume_reading(self) -> None:
         self._is_paused = False
         while self._unread and not self._is_paused:
-            self._unread.popleft()()
+            self._deliver(self._unread.popleft())
 
     def is_reading(self) -> bool:
         return not self._is_paused
@@ -175,12 +177,14 @@ class End(asyncio.Transport):
         self.peer.confirm(len(data))
         if self._is_lost or self._is_closing:
             self.out.send(partial(self.peer.lose, ConnectionResetError("Connection reset by peer")))
+        elif self._process is None:
+            self._do(self._read, data)
         else:
-            self._do(self._read, lambda: self._protocol.data_received(data))
+            self._process.run(Call(self._read, (data,), self._process.context, None))
 
     def receive_end(self) -> None:
         """The other end sends nothing more."""
-        self._do(self._read, self._end_of_file)
+        self._do(self._read, b"")
 
     def confirm(self, count: int) -> None:
         """So many bytes have arrived at the other end."""
@@ -197,14 +201,17 @@ class End(asyncio.Transport):
                 self._process.opened.pop(self, None)
             self._do(lambda: self._protocol.connection_lost(error))
 
-    def _read(self, read: Callable[[], None]) -> None:
+    def _read(self, data: bytes) -> None:
         if self._is_paused or self._unread:
-            self._unread.append(read)
+            self._unread.append(data)
         elif not self._is_lost:
-            read()
+            self._deliver(data)
 
-    def _end_of_file(self) -> None:
-        if not self._protocol.eof_received():
+    def _deliver(self, data: bytes) -> None:
+        """Give data to the protocol. No data mean that the other end sends nothing more."""
+        if data:
+            self._protocol.data_received(data)
+        elif not self._protocol.eof_received():
             self.close()
 
     def _check_arrival(self, sent: int) -> None:

@@ -57,7 +57,7 @@ class Coordinator(MemberSystem):
     title = "coordinator"
     summary = "coordinator: kingslayer's own key-value store on Raft, with leases, locks and tasks; needs only Python"
     versions = ("1",)
-    options: ClassVar = {"bug": ("none", *BUGS), "entries": ("20000", "200")}
+    options: ClassVar = {"bug": ("none", *BUGS), "entries": ("20000", "200", "20")}
     bugs: ClassVar[Mapping[str, str]] = {name: bug.summary for name, bug in BUGS.items()}
     bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
         "watch-from-here": ("watch", "election"),

@@ -128,7 +128,7 @@ def test_a_disk_that_fails(monkeypatch: pytest.MonkeyPatch, capfd: pytest.Captur
 
     monkeypatch.setattr(os, "posix_fallocate", full)
     words = ("--node=1", f"--members={LocalNode(tmp_path).ip}:7411", f"--data={tmp_path / 'data'}")
-    code, said = ended(monkeypatch, capfd, *words)
+    code, said = ended(monkeypatch, capfd, *words, "--client-port=7409")  # other tests may have a node here
     assert code == CANNOT_RUN
     assert f"cannot go on: [Errno 28] No space left on device: '{tmp_path / 'data' / 'log'}'" in said
 
