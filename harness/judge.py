@@ -19,7 +19,7 @@ from kingslayer.harness.coverage import coverage
 from kingslayer.harness.interrupt import interruptible
 from kingslayer.history import History
 from kingslayer.lines import without_collections
-from kingslayer.op import CONDITION, END, FINAL, RUN, STATUS, Op
+from kingslayer.op import CONDITION, END, FINAL, GROWTH, RUN, STATUS, Op
 from kingslayer.protocols import Checker
 from kingslayer.stalls import stalls
 from kingslayer.verdict import Seconds, Summary, Verdict, merge
@@ -141,7 +141,7 @@ def _problems(history: History, end: Op | None) -> list[str]:
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return what else a reader of the verdict should know of the run."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
-    return [*_stalled(history), *_exceptions(history), *_missed(history), *cut_off]
+    return [*_stalled(history), *_exceptions(history), *_missed(history), *_growth(history), *cut_off]
 
 
 def _is_whole(end: Op | None) -> bool:
@@ -225,6 +225,15 @@ def _changed(history: History) -> list[str]:
         f"{op.node} did not return to its condition before the faults: {op.error}"
         for op in history.non_client_events
         if op.f == CONDITION and op.error is not None
+    ]
+
+
+def _growth(history: History) -> list[str]:
+    return [
+        f"the {what} of {op.node} kept growing by {rate >> 10:,} KiB/s after the last heal, without any client"
+        for op in history.non_client_events
+        if op.process == f"{GROWTH}:{op.node}"
+        for what, rate in history.value(op, dict[str, int]).items()
     ]
 
 

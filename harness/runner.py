@@ -23,7 +23,7 @@ from kingslayer.config import RunConfig, RunRecord, Schedule
 from kingslayer.errors import ClusterError, ContractError, HarnessError, describe
 from kingslayer.generator import Generator, clients, sequence, stagger, time_limit
 from kingslayer.generator import nemesis as with_nemesis
-from kingslayer.harness import recovery
+from kingslayer.harness import aftermath, recovery
 from kingslayer.harness import store as files
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.hooks import END_S, is_users
@@ -141,6 +141,8 @@ class Run:
             raise
         recorder = Recorder(folder.path / files.HISTORY)
         record = self._about(folder, recorder)
+        if record.settings:
+            self.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in record.settings.items())}")
         folder.write_json(files.RUN, record)
         folder.write_json(files.SCHEDULE, self.schedule)
         with self.stop.on_error(), closing(recorder):
@@ -230,6 +232,7 @@ class Run:
                 "backend": cluster.backend.describe(),
                 cluster.system.name: cluster.system.version,
             },
+            settings=getattr(cluster.system, "drawn", {}),
             schedule=self.schedule,
             epoch_ns=time.time_ns() - recorder.now_ns(),
         )
@@ -321,6 +324,9 @@ class Run:
         if not self.stop.is_set():
             recorder.record(RUN, "ok", FINAL, None, None, None)
             await compare_data(self.cluster, recorder)
+            if faults is not None and healed and not late:
+                with suppress(Interrupted):
+                    await unless(self.stop, aftermath.watch(self.cluster, recorder))
 
     def _client(self, node: str) -> Client:
         config = self.config

@@ -26,7 +26,7 @@ from kingslayer.harness.stop import Stop
 from kingslayer.harness.team_facets import facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, left_out, plan_run
-from kingslayer.protocols import Backend, System
+from kingslayer.protocols import Backend, HasUpgrades, System
 
 _log = logging.getLogger(__name__)
 
@@ -75,8 +75,10 @@ class Session:
         if paths is None:
             message = f"{type(system).__name__}.install returned None"
             raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
+        if isinstance(system, HasUpgrades) and system.next_version and _has_upgrades(config):
+            paths = [*paths, *run_loop(system.install_next())]
         backend.enter()
-        return cls(system, backend, tuple(paths))
+        return cls(system, backend, tuple(dict.fromkeys(paths)))
 
     def fill(self, config: RunConfig) -> RunConfig:
         """Return `config` with backend, version and families filled in, so that it replays exactly this run."""
@@ -122,6 +124,10 @@ class Session:
                 await certainly(cluster.down())
             except Exception as error:  # it must not hide the verdict, or an earlier error
                 _log.warning("the machines were not removed; `kingslayer clean` removes them: %s", error)
+
+
+def _has_upgrades(config: RunConfig) -> bool:
+    return "upgrade" in config.nemesis or "upgrade" in families_of(plan_run(config))
 
 
 async def _install(system: System) -> Sequence[Path]:

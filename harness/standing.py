@@ -152,7 +152,8 @@ class StandingCluster:
             UsageError: a part is missing.
         """
         for name in families:
-            if not nemesis.parts_for([name]) <= self._parts:
+            lacks_version = name == "upgrade" and name not in self._config.nemesis
+            if lacks_version or not nemesis.parts_for([name]) <= self._parts:
                 what = f"the machines of this session started without the parts that {name} needs"
                 raise UsageError(what, f"add {name} to --cluster-nemesis")
 

@@ -13,7 +13,7 @@ import msgspec
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.targets import Params
 from kingslayer.nodes import missing_parts
-from kingslayer.protocols import Backend, Cluster, Fault, System
+from kingslayer.protocols import Backend, Cluster, Fault, HasUpgrades, System
 
 Hold = Literal["links", "access", "servers", "clocks", "clients"]
 
@@ -59,6 +59,8 @@ class Family:
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):
             return f"{system.name} cannot do it"
+        if self.needs is HasUpgrades and isinstance(system, HasUpgrades) and not system.next_version:
+            return f"{system.version} is the newest version, and the run must start with an older one"
         return ""
 
     def plan(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:

@@ -23,7 +23,7 @@ _CLASSES_PER_DECADE: Final = 20
 _CLASSES: Final = 9 * _CLASSES_PER_DECADE
 """Latencies are counted in classes from 1 µs to 1000 s. Each is 12 % wide."""
 _RADIUS_PX: Final = 150
-_STATES: Final = {"pause": "paused", "kill": "dead", "power": "dead"}
+_STATES: Final = {"pause": "paused", "kill": "dead", "power": "dead", "upgrade": "dead"}
 
 
 class RingNode(NamedTuple):

@@ -20,9 +20,7 @@ from kingslayer.leaders import CAMPAIGN, of_clients
 from kingslayer.op import Call
 from kingslayer.protocols import Checker, Client
 from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, now_s
-from kingslayer.workloads.workload import STUCK_S, require
-
-ELECTIONS: Final = 6
+from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
 """How long a watch lasts, as a share of the time to live. An operation may take longer than that."""
@@ -111,7 +109,7 @@ class ElectionWorkload(HoldingWorkload):
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
-        self._keys = [f"e{number}" for number in range(ELECTIONS)]
+        self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
 
     def client(self, facet: Election) -> Client:

@@ -22,7 +22,7 @@ from kingslayer.errors import Definite
 from kingslayer.facets import Facet
 from kingslayer.generator import Generator, Script, script
 from kingslayer.op import Call
-from kingslayer.workloads.workload import FacetClient, seconds_option
+from kingslayer.workloads.workload import KEYS, FacetClient, seconds_option
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -158,7 +158,7 @@ class HoldingWorkload(ABC):
         late_s: how much longer than the time to live a client sometimes freezes.
     """
 
-    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": ()})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS})
     usual_ttl_s: float
     renewal: str
     end: str

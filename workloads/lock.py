@@ -15,9 +15,7 @@ from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep
 from kingslayer.op import Call, freeze
 from kingslayer.protocols import Checker, Client
 from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWorkload, now_s
-from kingslayer.workloads.workload import STUCK_S, require
-
-LOCKS: Final = 6
+from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 LATE_TTLS: Final = 2.0
 """A lock that still exists this many times the longest TTL after its end is late. A new leader may prolong it a
@@ -113,7 +111,7 @@ class LockWorkload(HoldingWorkload):
     def __init__(self, options: Mapping[str, Any]) -> None:
         super().__init__(options)
         self.late_s = LATE_TTLS * self.ttl_s
-        self._keys = [f"l{number}" for number in range(LOCKS)]
+        self._keys = key_names(options, "l")
         self._identities = Identities()
 
     def client(self, facet: Lock) -> Client:

@@ -19,9 +19,8 @@ from kingslayer.facets import Transactions
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
 from kingslayer.op import Call
 from kingslayer.protocols import Checker, Client
-from kingslayer.workloads.workload import STUCK_S, FacetClient, require
+from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, key_names, require
 
-KEYS_AT_ONCE: Final = 6
 WRITES_PER_KEY: Final = 60
 PARTS_MAX: Final = 4
 TXN: Final = "txn"
@@ -59,13 +58,13 @@ class TxnAppendWorkload:
     name = "txn-append"
     summary = "transactions append to several lists and read them; they must be strictly serializable"
     facets: Sequence[str] = ("transactions",)
-    options: Mapping[str, Sequence[str]] = {"consistency": tuple(LEVELS)}
+    options: Mapping[str, Sequence[str]] = {"consistency": tuple(LEVELS), "keys": KEYS}
     model, write = "list-append", "append"
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._consistency = options.get("consistency", STRONGEST)
         self._numbers = itertools.count(1)
-        self._written = dict.fromkeys((f"t{number}" for number in range(KEYS_AT_ONCE)), 0)
+        self._written = dict.fromkeys(key_names(options, "t"), 0)
         self._used = list(self._written)
 
     def client(self, facet: Transactions) -> Client:

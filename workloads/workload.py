@@ -13,6 +13,9 @@ from kingslayer.protocols import Checker, Client
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for so long is stuck."""
 
+KEYS: Final = ("6", "3", "2", "1")
+"""The values of the option `keys`, the default first: how many keys the clients use at a time."""
+
 
 class Workload(Protocol):
     """The operations that clients do, and the checkers that judge them. Each run makes a new one.
@@ -93,6 +96,17 @@ def require(kept: bool, method: str, returned: Any, rule: str) -> None:
     """
     if not kept:
         raise ContractError(f"{method} of the system returned {returned!r}", rule)
+
+
+def key_names(options: Mapping[str, Any], prefix: str) -> list[str]:
+    """Return as many names as the option `keys` says.
+
+    Raises:
+        UsageError: it is none of KEYS.
+    """
+    if (count := options.get("keys", KEYS[0])) not in KEYS:
+        raise UsageError(f"keys={count} is not possible", f"choose one of {', '.join(KEYS)}")
+    return [f"{prefix}{number}" for number in range(int(count))]
 
 
 def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> float:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+from collections import defaultdict
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
@@ -10,12 +12,14 @@ import msgspec
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import how_ended, seconds
 from kingslayer.history import History
-from kingslayer.op import ENDED, Op
+from kingslayer.op import ENDED, FINAL, RUN, Op
 from kingslayer.stalls import stalls
 from kingslayer.verdict import Verdict
 
 FROM_OUTSIDE: Final = frozenset((signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM))
 """Signals that a server does not send itself. The kernel sends SIGKILL when the machine has no memory left."""
+LOOP_ENDS: Final = 3
+"""A server that crashes so often in a healed cluster is in a loop."""
 
 
 class _End(msgspec.Struct):
@@ -30,18 +34,20 @@ class _End(msgspec.Struct):
 
 
 class ServerEnds:
-    """No server crashes before anything disturbs it.
+    """No server crashes before anything disturbs it, or again and again after the cluster has recovered.
 
     Detects: "server crashed": before the first fault, and before a machine stalled, a server ended with an error code,
-    or by a signal such as SIGSEGV that it caused itself.
+    or by a signal such as SIGSEGV that it caused itself. "restart loop": a server did that LOOP_ENDS times after all
+    faults were gone and all nodes had served again.
 
-    Cannot detect: a crash after the first fault, because a server may end itself on purpose when it notices trouble;
+    Cannot detect: a crash in between, because a server may end itself on purpose when it notices trouble;
     the result only mentions it, unless a fault was active on its node. A server that ended without an error.
 
     Cost: one pass over the events that are not clients'.
 
     Why it is sound: the harness has done nothing to the server but send it requests, and a system that works serves
-    them. Signals from outside are no anomaly; the judge makes such a run an error.
+    them. Signals from outside are no anomaly; the judge makes such a run an error. A loop does not count after
+    damage to files, or while a machine stalls.
     """
 
     name = "server ends"
@@ -64,7 +70,28 @@ class ServerEnds:
                 findings.append(Finding("server crashed", sentence, (op,)))
             elif not _has_fault(history, op, end.time_ns):
                 reasons.append(sentence)
-        return verdict_of(self.name, findings, reasons=reasons)
+        return verdict_of(self.name, [*findings, *_loops(history)], reasons=reasons)
+
+
+def _loops(history: History) -> Iterator[Finding]:
+    events = history.non_client_events
+    final = next((op for op in events if (op.process, op.f, op.type) == (RUN, FINAL, "invoke")), None)
+    if final is None or not isinstance(final.value, dict) or final.value.get("late"):
+        return
+    if any(fault.kind == "damage" or not fault.gone for fault in history.faults):
+        return
+    quiet_ns = max([final.time, *(stall.end_ns for stall in stalls(history))])
+    crashes = defaultdict(list)
+    for op in (op for op in events if (op.f, op.type) == (ENDED, "ok")):
+        if (end := history.value(op, _End)).code and not end.is_from_outside and end.time_ns > quiet_ns:
+            crashes[op.node].append(op)
+    for node, ops in crashes.items():
+        if len(ops) >= LOOP_ENDS:
+            sentence = (
+                f"all faults were gone and all nodes served at {seconds(final.time)[0]}; after that, the server of "
+                f"{node} crashed {len(ops)} times in a row"
+            )
+            yield Finding("restart loop", sentence, tuple(ops))
 
 
 def _has_fault(history: History, op: Op, time_ns: int) -> bool:

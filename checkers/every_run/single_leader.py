@@ -13,7 +13,7 @@ from kingslayer.history import FaultWindow, History
 from kingslayer.leaders import Status, of_nodes, statuses
 from kingslayer.verdict import Verdict
 
-KEEP_MEMORY: Final = frozenset({"partition", "pause"})
+KEEP_MEMORY: Final = frozenset({"partition", "pause", "admin"})
 """The faults that never restart a server. After any other one a node may have lost what was not on its disk."""
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Final
@@ -15,7 +16,7 @@ from kingslayer.checkers._kernels import deliveries as kernel
 from kingslayer.checkers.watches.deliveries import Deliveries
 from kingslayer.facets import FROM_NOW
 from kingslayer.history import History, Operation
-from kingslayer.op import freeze
+from kingslayer.op import INJECT, freeze
 
 BEFORE_ALL: Final = int(np.iinfo(np.int64).min)
 """A number that is less than every revision."""
@@ -117,9 +118,20 @@ def read(history: History) -> WatchHistory:
             _READERS[operation.invocation.f](found, operation)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise history.malformed(operation.events[-1]) from error
+    found.compactions.extend(_compactions_by_faults(history))
     found.watches.sort(key=lambda watch: watch.operation.ret)
     found.refused.sort(key=lambda watch: watch.operation.ret)
     return _with_deliveries(history, found)
+
+
+def _compactions_by_faults(history: History) -> Iterator[tuple[int, int]]:
+    """Yield those of the fault `admin`. If it was not verified, it may have compacted anything."""
+    faults = {fault.fault: fault.params for fault in history.faults if fault.kind == "admin"}
+    for op in history.non_client_events if faults else ():
+        if (op.f, op.type) == (INJECT, "invoke") and op.key in faults:
+            params = faults[op.key]
+            if params.get("action", "compact") == "compact":
+                yield op.index, params.get("evidence", {}).get("compacted", sys.maxsize)
 
 
 def _with_deliveries(history: History, found: WatchHistory) -> WatchHistory:

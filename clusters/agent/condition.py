@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Collection, Sequence
 
 from kingslayer.clusters.agent.processes import Refused, thread_states, tool
@@ -52,6 +53,21 @@ def held(pids: Collection[int]) -> list[str]:
 def names(pids: Collection[int]) -> list[str]:
     """Return the names of processes, without those that have ended."""
     return sorted(name for pid in pids for name in lines(f"/proc/{pid}/comm"))
+
+
+def memory_bytes(pids: Collection[int]) -> int:
+    """Return the resident memory of some processes."""
+    return sum(int(line.split()[1]) for pid in pids for line in lines(f"/proc/{pid}/statm")) * os.sysconf("SC_PAGESIZE")
+
+
+def disk_bytes(folder: str) -> int:
+    """Return the space that the files below a folder take."""
+    total = 0
+    for place, _, files in os.walk(folder):
+        for name in files:
+            with contextlib.suppress(OSError):  # the server has just removed it
+                total += os.lstat(os.path.join(place, name)).st_blocks * 512
+    return total
 
 
 def lines(path: str) -> Sequence[str]:

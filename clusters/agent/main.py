@@ -238,6 +238,12 @@ class Agent:
         job = spawn(argv, self.machine.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         return self.machine.jobs.start(job, limit_s)
 
+    def do_usage(self) -> dict[str, int]:
+        """See `Node.usage`."""
+        memory = condition.memory_bytes(self.machine.family())
+        with as_server():
+            return {"memory": memory, "disk": condition.disk_bytes(self.machine.folder)}
+
     def do_condition(self) -> dict[str, list[str]]:
         """Return the state of everything that faults may change; see `Node.condition`."""
         family = self.machine.family()

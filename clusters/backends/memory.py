@@ -130,6 +130,9 @@ class MemoryNode:
     async def size(self, path: str) -> int:
         return len(self._files.get(path, b""))
 
+    async def usage(self) -> Mapping[str, int]:
+        return {}
+
     async def condition(self) -> Mapping[str, Sequence[str]]:
         return {"rules": sorted(self.sources), "held": ["the server"] if self._state == "paused" else []}
 

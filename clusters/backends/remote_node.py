@@ -106,6 +106,10 @@ class RemoteNode:
         size: int = (await self.carrier.call("read", path=path, offset=0, size=0))["size"]
         return size
 
+    async def usage(self) -> Mapping[str, int]:
+        used: dict[str, int] = await self.carrier.call("usage")
+        return used
+
     async def condition(self) -> Mapping[str, Sequence[str]]:
         lines: dict[str, list[str]] = await self.carrier.call("condition")
         return lines

@@ -5,7 +5,8 @@ What needs a capability does not work with other systems: a checker has nothing 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
@@ -131,13 +132,52 @@ class CanBeDamaged(HasFiles, HasMembership, Protocol):
     """Both capabilities. The only sound heal for damaged files is to replace the node by a new member."""
 
 
+@runtime_checkable
+class HasUpgrades(Protocol):
+    """The nodes of this system can change to the next version, one after the other.
+
+    Attributes:
+        next_version: the one after the system's `version`; empty if that is the newest.
+        may_go_back: whether the makers support the old version on data that the new one has written.
+        upgraded: the names of the nodes on which `start` must start the next version. Faults change it.
+    """
+
+    next_version: str
+    may_go_back: bool
+    upgraded: set[str]
+
+    async def install_next(self) -> Sequence[Path]:
+        """Do what System.install does, for the next version."""
+
+    async def running_version(self, node: Node) -> str:
+        """Ask a server for its version.
+
+        Raises:
+            OSError: it does not answer.
+        """
+
+
+@runtime_checkable
+class HasAdministration(Protocol):
+    """This system can do some of the actions compact, defragment, snapshot, move-leader, and alarm with disarm."""
+
+    @property
+    def actions(self) -> Mapping[str, Callable[[Any, Node], Awaitable[dict[str, Any]]]]:
+        """By name, a function that takes the system and a node, and does the action.
+
+        It returns what the server said to confirm the action, as JSON. After an OSError it is called again.
+        """
+
+
 __all__ = [
     "CanBeDamaged",
+    "HasAdministration",
     "HasDigest",
     "HasFiles",
     "HasLogPatterns",
     "HasMembership",
     "HasStatus",
+    "HasUpgrades",
     "NodeDigest",
     "NodeStatus",
 ]

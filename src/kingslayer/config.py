@@ -150,6 +150,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         name, started: the run is stored in store/<name>/<started>.
         nodes: address of each node by its name.
         versions: of kingslayer, Python, the Linux kernel, the backend and the system.
+        settings: of the servers, as far as they were drawn from the seed.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
     """
@@ -159,5 +160,6 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     started: str
     nodes: dict[str, str] = {}
     versions: dict[str, str] = {}
+    settings: dict[str, Any] = {}
     schedule: Schedule = Schedule()
     epoch_ns: int = 0

@@ -94,6 +94,9 @@ class Node(Parts, Protocol):
     async def size(self, path: str) -> int:
         """Return the size of a file on the node in bytes; 0 if there is no such file."""
 
+    async def usage(self) -> Mapping[str, int]:
+        """Return the bytes of "memory" and "disk" that the server uses. Empty if the node is simulated."""
+
     async def condition(self) -> Mapping[str, Sequence[str]]:
         """Return the state of everything on the node that faults may change, as its kernel reports it.
 

@@ -50,6 +50,10 @@ READY = "ready"
 ENDED = "ended"
 """`f` of the events about a server that ended although the harness did not end it. Their process is `ended:<node>`."""
 
+GROWTH = "growth"
+"""`f` of the events that say what keeps growing on an idle node, in bytes per second. Their process is
+`growth:<node>`."""
+
 STALL = "stall"
 """`f` of the events about a time in which the harness, or a node, did not run. Their process is `stall`, or
 `stall:<node>`."""
@@ -65,7 +69,7 @@ GIVES = ("write", "add", "append", "put", "enqueue", "push", "submit")
 """Operations that give a value to the system. If one succeeds, its client has learned nothing about the data."""
 
 _OF_CLIENTS = (*GIVES, "read", "get", "cas", "txn", "dequeue", "pop", "drain", "acquire", "release", "generate")
-_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, STALL, LOG, EXCEPTION}
+_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GROWTH, STALL, LOG, EXCEPTION}
 
 
 def is_no_client(process: str, f: str) -> bool:

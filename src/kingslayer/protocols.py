@@ -13,11 +13,13 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from kingslayer.capabilities import (
     CanBeDamaged,
+    HasAdministration,
     HasDigest,
     HasFiles,
     HasLogPatterns,
     HasMembership,
     HasStatus,
+    HasUpgrades,
     NodeDigest,
     NodeStatus,
 )
@@ -189,6 +191,10 @@ class Cluster(Protocol):
     """A running cluster, as faults see it."""
 
     @property
+    def system(self) -> System:
+        """What runs on the nodes."""
+
+    @property
     def nodes(self) -> Mapping[str, Node]:
         """The nodes by name, in order."""
 
@@ -250,7 +256,26 @@ class Checker(Protocol):
 
 
 __all__ = [
-    "CLIENT_PROCESSES", "Backend", "CanBeDamaged", "Checker", "Client", "ClientProcess", "Cluster", "Endpoint",
-    "FacetFactory", "Fault", "HasDigest", "HasFiles", "HasLogPatterns", "HasMembership", "HasStatus", "Node",
-    "NodeDigest", "NodeStatus", "System", "Unavailable",
+    "CLIENT_PROCESSES",
+    "Backend",
+    "CanBeDamaged",
+    "Checker",
+    "Client",
+    "ClientProcess",
+    "Cluster",
+    "Endpoint",
+    "FacetFactory",
+    "Fault",
+    "HasAdministration",
+    "HasDigest",
+    "HasFiles",
+    "HasLogPatterns",
+    "HasMembership",
+    "HasStatus",
+    "HasUpgrades",
+    "Node",
+    "NodeDigest",
+    "NodeStatus",
+    "System",
+    "Unavailable",
 ]  # fmt: skip

@@ -9,8 +9,8 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from kingslayer.clusters.systems.consul.install import VERSIONS, install
-from kingslayer.clusters.systems.shared.http import get
-from kingslayer.clusters.systems.shared.server import Installed, ServerSystem
+from kingslayer.clusters.systems.shared.http import download, get
+from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, ServerSystem
 from kingslayer.protocols import Node, NodeStatus
 
 HTTP_PORT: Final = 8500
@@ -39,6 +39,7 @@ class _Raft(msgspec.Struct):
     state: str
     term: str
     applied_index: str
+    last_snapshot_index: str = "0"
 
 
 class _Known(msgspec.Struct):
@@ -61,7 +62,12 @@ class Consul(ServerSystem):
     title = "Consul"
     summary = "Consul: key-value store with sessions, on Raft; three ways to read"
     versions = VERSIONS
-    options: ClassVar = {"reads": ("consistent", "default", "stale")}
+    options: ClassVar = {"reads": ("consistent", "default", "stale"), "settings": SETTINGS}
+    tunable: ClassVar = {
+        "raft_snapshot_threshold": (10, 100, 1000),
+        "raft_snapshot_interval": ("200ms", "1s", "5s"),
+        "raft_trailing_logs": (50, 1000),
+    }
     clients: ClassVar = {
         "register": "ConsulRegister",
         "lock": "ConsulLock",
@@ -75,6 +81,7 @@ class Consul(ServerSystem):
         super().__init__(version, options)
         self._names: dict[str, str] = {}
         self._terms: dict[str, int] = {}
+        self.actions = {"snapshot": Consul._snapshot}
 
     def _install(self) -> Installed:
         return install(self.version)
@@ -121,6 +128,15 @@ class Consul(ServerSystem):
                 )
         raise OSError(f"{node.name}: its term changed at each of {STATUS_TRIES_MAX} tries")
 
+    async def _snapshot(self, node: Node) -> dict[str, Any]:
+        """Fetch a backup from this node, which takes a snapshot for it."""
+        before = (await self.status(node)).revision or 0
+        data = await download(self.address(node), "GET", "/v1/snapshot?stale")
+        reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)
+        if (index := int(msgspec.json.decode(reply, type=_Self).stats.raft.last_snapshot_index)) < before:
+            raise OSError(f"its last snapshot ends at {index}, before {before}")
+        return {"bytes": len(data), "index": index}
+
     def _command(self, node: Node, nodes: Sequence[Node]) -> list[str]:
         configuration = _CONFIGURATION | {
             "node_name": node.name,
@@ -130,6 +146,7 @@ class Consul(ServerSystem):
             "bootstrap_expect": len(nodes),
             "retry_join": [other.ip for other in nodes],
             "retry_interval": "500ms",
+            **self.drawn,
         }
         # -hcl takes the configuration itself instead of a file; JSON is valid HCL.
         return [*self.installed.command, "agent", "-hcl", msgspec.json.encode(configuration).decode()]

@@ -8,11 +8,13 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from kingslayer.clusters.systems.etcd.admin import ACTIONS
 from kingslayer.clusters.systems.etcd.install import VERSIONS, install
 from kingslayer.clusters.systems.etcd.member_changes import PEER_PORT, MemberChanges, members_of
-from kingslayer.clusters.systems.shared.http import HttpConnection, get
+from kingslayer.clusters.systems.shared.http import download, get
 from kingslayer.clusters.systems.shared.members import DATA
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.server import SETTINGS, Installed
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import UsageError
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
 
@@ -69,7 +71,7 @@ class _Health(msgspec.Struct):
     health: str = ""
 
 
-class Etcd(MemberChanges):
+class Etcd(MemberChanges, UpgradeSystem):
     """etcd with explicit timeouts, and otherwise in its default configuration. Every node is a member.
 
     The option `fsync=off` starts the members with --unsafe-no-fsync: they flush nothing, and lose acknowledged writes
@@ -80,7 +82,15 @@ class Etcd(MemberChanges):
     title = "etcd"
     summary = "etcd: key-value store on Raft, with transactions, leases, locks and elections"
     versions = VERSIONS
-    options: ClassVar = {"reads": ("linearizable", "serializable"), "fsync": ("on", "off")}
+    options: ClassVar = {"reads": ("linearizable", "serializable"), "fsync": ("on", "off"), "settings": SETTINGS}
+    tunable: ClassVar = {
+        "snapshot-count": (10, 100, 1000),
+        "heartbeat-interval": (20, 50, 100),
+        "election-timeout": (700, 1000),
+        "backend-batch-limit": (1, 100, 10_000),
+        "backend-batch-interval": ("1ms", "100ms", "1s"),
+    }
+    actions = ACTIONS
     clients: ClassVar = {
         "register": "EtcdRegister",
         "lock": "EtcdLockService",
@@ -155,6 +165,11 @@ class Etcd(MemberChanges):
         leader = self.node_names.get(raft.lead)
         return NodeStatus(_ROLES[raft.raft_state], raft.term, leader, raft.applied, atomic=True)
 
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        reply = await get(node.ip, CLIENT_PORT, "/version", timeout_s=ASK_TIMEOUT_S)
+        return str(msgspec.json.decode(reply)["etcdserver"])
+
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         """Ask for the hash of all keys at a revision.
 
@@ -164,15 +179,9 @@ class Etcd(MemberChanges):
             OpError: it does not answer.
         """
         wanted = 0 if at is None else at["revision"]
-        connection = HttpConnection(self.address(node))
-        try:
-            body = msgspec.json.encode({"revision": str(wanted)})
-            reply = await connection.request("POST", "/v3/maintenance/hashkv", body)  # "hash" takes no revision
-        finally:
-            await connection.close()
-        if reply.status != 200:
-            raise OSError(f"{node.name}: {reply.status}: {reply.body[:100].decode(errors='replace')}")
-        found = msgspec.json.decode(reply.body, type=_Hash)
+        body = msgspec.json.encode({"revision": str(wanted)})
+        reply = await download(self.address(node), "POST", "/v3/maintenance/hashkv", body)  # "hash" takes no revision
+        found = msgspec.json.decode(reply, type=_Hash)
         if int(found.compact_revision) > 0:
             raise OSError(f"{node.name}: compacted at revision {found.compact_revision}, so its hash proves nothing")
         return NodeDigest(at={"revision": wanted or int(found.header.revision)}, digest=f"{found.hash:08x}")
@@ -194,6 +203,7 @@ class Etcd(MemberChanges):
             "election-timeout": ELECTION_TIMEOUT_MS,
             "logger": "zap",
             "log-outputs": "stderr",
+            **self.drawn,
         }
         more = ["--unsafe-no-fsync"] if self.chosen["fsync"] == "off" else []
         return [*self.installed.command, *(f"--{name}={value}" for name, value in flags.items()), *more]

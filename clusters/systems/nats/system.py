@@ -11,8 +11,9 @@ import msgspec
 
 from kingslayer.clusters.systems.nats.install import VERSIONS, install
 from kingslayer.clusters.systems.shared.http import get
-from kingslayer.clusters.systems.shared.server import Installed, ServerSystem, write_files
-from kingslayer.errors import ClusterError, OpError
+from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, write_files
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
+from kingslayer.errors import ClusterError, OpError, UsageError
 from kingslayer.protocols import Node, NodeStatus
 
 CLIENT_PORT: Final = 4222
@@ -62,8 +63,8 @@ class _JetStream(msgspec.Struct):
     accounts: list[_Account] = msgspec.field(name="account_details", default_factory=list)
 
 
-class Nats(ServerSystem):
-    """NATS with JetStream, which syncs every write to disk from version 2.10 on.
+class Nats(UpgradeSystem):
+    """NATS with JetStream, which flushes its files every two minutes. With `fsync=on` it flushes every write.
 
     The option `reads` decides whether the bucket allows direct gets. Locks need version 2.11 or later.
     """
@@ -72,7 +73,8 @@ class Nats(ServerSystem):
     title = "NATS"
     summary = "NATS JetStream: key-value buckets on Raft; reads from the leader or from any replica"
     versions = VERSIONS
-    options: ClassVar = {"reads": ("leader", "direct")}
+    options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": SETTINGS}
+    tunable: ClassVar = {"ping_interval": ('"1s"', '"10s"', '"2m"'), "write_deadline": ('"1s"', '"10s"')}
     clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock"}
     port = CLIENT_PORT
     extra = "nats"
@@ -81,6 +83,9 @@ class Nats(ServerSystem):
         super().__init__(version, options)
         if not self.is_at_least(2, 11):
             del self.facets["lock"]
+        if self.chosen["fsync"] == "on" and not self.is_at_least(2, 10):
+            raise UsageError(f"NATS {self.version} cannot flush every write", "choose version 2.10 or later")
+        self.actions = {"move-leader": Nats._move_leader}
         self._names: dict[str, str] = {}
 
     def _install(self) -> Installed:
@@ -158,15 +163,33 @@ class Nats(ServerSystem):
         leader = streams[0].cluster.leader if streams[0].cluster else node.name
         return NodeStatus("leader" if leader == node.name else "follower", None, leader or None)
 
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        return str(msgspec.json.decode(await get(node.ip, HTTP_PORT, "/varz", timeout_s=ASK_TIMEOUT_S))["version"])
+
+    async def _move_leader(self, node: Node) -> dict[str, Any]:
+        """Let the stream's leader step down, and wait until this node names another one."""
+        if (before := (await self.status(node)).leader) is None:
+            raise OSError("there is no leader")
+        connection = self.load("connection", "Connection")(self.address(node))
+        try:
+            async with asyncio.timeout(BUCKET_TIMEOUT_S):
+                await connection.call(f"$JS.API.STREAM.LEADER.STEPDOWN.{STREAM}", {})
+                while (leader := (await self.status(node)).leader) in (None, before):
+                    await asyncio.sleep(POLL_S)
+        finally:
+            await connection.close()
+        return {"from": before, "to": leader}
+
     def _configuration(self, node: Node, nodes: Sequence[Node]) -> str:
         routes = ", ".join(f"nats-route://{peer.ip}:{PEER_PORT}" for peer in nodes)
-        # Earlier versions cannot sync every write. But what a killed server wrote is safe in the page cache.
-        sync = "sync_interval: always" if self.is_at_least(2, 10) else ""
+        sync = "sync_interval: always" if self.chosen["fsync"] == "on" else ""
         lines = [
             f"server_name: {node.name}",
             f"listen: {node.ip}:{CLIENT_PORT}",
             f"http: {node.ip}:{HTTP_PORT}",
             f"jetstream {{ store_dir: {node.folder}/data, max_mem: 64MB, max_file: 1GB, {sync} }}",
+            *(f"{name}: {value}" for name, value in self.drawn.items()),
         ]
         if len(nodes) > 1:
             lines.append(f"cluster {{ name: kingslayer, listen: {node.ip}:{PEER_PORT}, routes: [{routes}] }}")

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any, ClassVar, Final
 
 from kingslayer.clusters.systems.redis.install import VERSIONS, install
-from kingslayer.clusters.systems.shared.server import Installed, ServerSystem, write_files
+from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, ServerSystem, write_files
 from kingslayer.protocols import Node, NodeStatus
 
 PORT: Final = 6379
@@ -24,15 +25,23 @@ FAILOVER_TIMEOUT_MS: Final = 3000
 SERVING_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 0.4
 REPLY_BYTES_MAX: Final = 1 << 16
+POLL_S: Final = 0.02
+
+_FLUSHED: Final = {"appendonly": "yes", "appendfsync": "always", "save": '""'}
 
 
 class Redis(ServerSystem):
-    """Redis with Sentinel, which syncs every command to disk. Kills and pauses hit a node's Redis and Sentinel."""
+    """Redis with Sentinel. Kills and pauses hit a node's Redis and Sentinel.
+
+    As shipped, it saves its data once a minute at most. With `fsync=on` it logs and flushes every command.
+    """
 
     name = "redis"
     title = "Redis"
     summary = "Redis with Sentinel: asynchronous replication, so acknowledged writes may be lost"
     versions = VERSIONS
+    options: ClassVar = {"fsync": ("off", "on"), "settings": SETTINGS}
+    tunable: ClassVar = {"hz": (10, 100), "repl-backlog-size": ("16kb", "1mb"), "repl-diskless-sync": ("yes", "no")}
     clients: ClassVar = {"register": "RedisRegister", "lock": "RedisLock"}
     port = SENTINEL_PORT
     extra = "redis"
@@ -40,6 +49,10 @@ class Redis(ServerSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         self._names: dict[str, str] = {}
+        self.actions = {
+            "compact": partial(_in_background, "BGREWRITEAOF", "aof_rewrites", "aof_rewrite_in_progress"),
+            "snapshot": partial(_in_background, "BGSAVE", "rdb_saves", "rdb_bgsave_in_progress"),
+        }
 
     def _install(self) -> Installed:
         return install(self.version)
@@ -50,7 +63,8 @@ class Redis(ServerSystem):
         script = '"$1" "$2/sentinel.conf" --sentinel & exec "$1" "$2/redis.conf"'
         self.commands = {node.name: ["sh", "-c", script, "sh", *self.installed.command, node.folder] for node in nodes}
         self._names = {node.ip: node.name for node in nodes}
-        await asyncio.gather(*(_configure(node, nodes) for node in nodes))
+        settings = self.drawn | (_FLUSHED if self.chosen["fsync"] == "on" else {})
+        await asyncio.gather(*(_configure(node, nodes, settings) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
 
         async def complete(node: Node) -> bool:
@@ -96,6 +110,8 @@ async def ask(ip: str, port: int, words: str) -> dict[str, str]:
         try:
             writer.write(f"{words}\r\n".encode())
             head = await reader.readuntil(b"\r\n")
+            if head.startswith(b"+"):
+                return {}
             if not head.startswith(b"$") or not 0 <= (size := int(head[1:])) <= REPLY_BYTES_MAX:
                 raise OSError(f"{ip}:{port}: {head.decode(errors='replace').strip()}")
             text = (await reader.readexactly(size)).decode(errors="replace")
@@ -104,6 +120,16 @@ async def ask(ip: str, port: int, words: str) -> dict[str, str]:
         finally:
             writer.close()
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+
+
+async def _in_background(command: str, count: str, busy: str, _: Redis, node: Node) -> dict[str, Any]:
+    """Start a job, and wait until it is done. `count` and `busy` are its fields in the answer to INFO."""
+    before = said = await ask(node.ip, PORT, "INFO persistence")
+    await ask(node.ip, PORT, command)
+    while said[count] == before[count] or said[busy] != "0":
+        await asyncio.sleep(POLL_S)
+        said = await ask(node.ip, PORT, "INFO persistence")
+    return {count: int(said[count])}
 
 
 async def _knows_all(node: Node, others: int) -> bool:
@@ -115,7 +141,7 @@ async def _knows_all(node: Node, others: int) -> bool:
     return f"slaves={others},sentinels={others + 1}" in said.get("master0", "")
 
 
-async def _configure(node: Node, nodes: Sequence[Node]) -> None:
+async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
     """Write the node's two configurations. Both programs rewrite theirs when roles change."""
     first = nodes[0]
     redis = [
@@ -123,9 +149,7 @@ async def _configure(node: Node, nodes: Sequence[Node]) -> None:
         f"port {PORT}",
         f"dir {node.folder}",
         "protected-mode no",
-        "appendonly yes",
-        "appendfsync always",
-        'save ""',
+        *(f"{name} {value}" for name, value in settings.items()),
         "repl-diskless-sync-delay 0",
         "repl-ping-replica-period 1",
     ]

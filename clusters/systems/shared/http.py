@@ -9,6 +9,8 @@ from kingslayer.errors import Definite, Indefinite
 
 REPLY_BYTES_MAX: Final = 1 << 20
 OPEN_TIMEOUT_S: Final = 0.5
+DOWNLOAD_BYTES_MAX: Final = 1 << 30
+DOWNLOAD_TIMEOUT_S: Final = 10.0
 
 
 class Reply(NamedTuple):
@@ -49,13 +51,31 @@ async def get(address: str, port: int, path: str, *, timeout_s: float, headers: 
         reader, writer = await asyncio.open_connection(address, port)
         try:
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {address}:{port}\r\n{headers}\r\n".encode())
-            reply = await _read_reply(reader, where)
+            reply = await _read_reply(reader, where, REPLY_BYTES_MAX)
         except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError) as error:
             raise OSError(f"{where}: the HTTP reply is cut off or malformed: {error}") from error
         finally:
             writer.close()
     if reply.status != 200:
         raise OSError(f"{where}: {reply.status} {reply.reason}: {reply.body[:100].decode(errors='replace')}")
+    return reply.body
+
+
+async def download(address: str, method: str, path: str, body: bytes = b"") -> bytes:
+    """Return the body of a reply with status 200, which may be as large as a backup. `address` is "ip:port".
+
+    Raises:
+        OSError: it has another status, or does not come in time.
+        OpError: see HttpConnection.request.
+    """
+    connection = HttpConnection(address)
+    try:
+        async with asyncio.timeout(DOWNLOAD_TIMEOUT_S):
+            reply = await connection.request(method, path, body, DOWNLOAD_BYTES_MAX)
+    finally:
+        await connection.close()
+    if reply.status != 200:
+        raise OSError(f"{address}{path}: {reply.status}: {reply.body[:200].decode(errors='replace')}")
     return reply.body
 
 
@@ -92,8 +112,8 @@ class HttpConnection:
         if streams is not None:
             streams[1].transport.abort()
 
-    async def request(self, method: str, path: str, body: bytes = b"") -> Reply:
-        """Send one request, once.
+    async def request(self, method: str, path: str, body: bytes = b"", bytes_max: int = REPLY_BYTES_MAX) -> Reply:
+        """Send one request, once. A reply of more than `bytes_max` counts as incomplete.
 
         Raises:
             Definite: there is no connection, so nothing was sent.
@@ -110,7 +130,7 @@ class HttpConnection:
         try:
             head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}\r\n"
             writer.write(f"{head}{self._headers}\r\n".encode() + body)
-            reply = await _read_reply(reader, self._address)
+            reply = await _read_reply(reader, self._address, bytes_max)
             usable = not reply.last
         except (OSError, EOFError, asyncio.LimitOverrunError, ValueError) as error:
             raise Indefinite(f"no complete reply: {error}") from None
@@ -120,24 +140,24 @@ class HttpConnection:
         return reply
 
 
-async def _read_reply(reader: asyncio.StreamReader, where: str) -> Reply:
+async def _read_reply(reader: asyncio.StreamReader, where: str, bytes_max: int) -> Reply:
     head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
     status, _, reason = head[0].partition(" ")[2].partition(" ")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
     if headers.get("transfer-encoding") == "chunked":
         body = bytearray()
         while size := int(await reader.readuntil(b"\r\n"), 16):
-            _require_bounded(len(body) + size, where)
+            _require_bounded(len(body) + size, where, bytes_max)
             body += (await reader.readexactly(size + 2))[:-2]
         while await reader.readuntil(b"\r\n") != b"\r\n":
             pass  # read the trailers, too: the rest of a reply would be taken for the next one
     else:
         size = int(headers.get("content-length", "0"))
-        _require_bounded(size, where)
+        _require_bounded(size, where, bytes_max)
         body = bytearray(await reader.readexactly(size))
     return Reply(int(status), reason, bytes(body), headers.get("connection", "").lower() == "close")
 
 
-def _require_bounded(size: int, where: str) -> None:
-    if size > REPLY_BYTES_MAX:
-        raise OSError(f"{where}: the reply has more than {REPLY_BYTES_MAX} bytes")
+def _require_bounded(size: int, where: str, bytes_max: int) -> None:
+    if size > bytes_max:
+        raise OSError(f"{where}: the reply has more than {bytes_max} bytes")

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
+from random import Random
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -18,6 +19,8 @@ from kingslayer.facets import Facet
 from kingslayer.protocols import FacetFactory, Node
 
 LOG: Final = "server.log"
+SETTINGS: Final = ("default", "random")
+"""The values of the option `settings`."""
 POLL_S: Final = 0.01
 LOG_TAIL_BYTES: Final = 2000
 
@@ -54,6 +57,9 @@ class ServerSystem(ABC):
         title: the name as its makers write it, for messages.
         versions: the versions that can be installed, the newest last.
         options: what `--option` may set: by name the allowed values, the default first.
+        tunable: the server's own settings, with the values from which `settings=random` draws. None of them may
+            weaken a promise.
+        drawn: the settings that were drawn from the seed; empty without that option.
         clients: by facet, the name of the client's class. The class takes the address of a node; that of a register
             also takes the option `reads`, where the system has it. Varieties are named "lock=recipe".
         port: the port at which a node serves its clients.
@@ -74,6 +80,7 @@ class ServerSystem(ABC):
     summary: ClassVar[str]
     versions: ClassVar[Sequence[str]]
     options: ClassVar[Mapping[str, Sequence[str]]] = MappingProxyType({})
+    tunable: ClassVar[Mapping[str, Sequence[object]]] = MappingProxyType({})
     clients: ClassVar[Mapping[str, str]]
     port: ClassVar[int]
     extra: ClassVar[str] = ""
@@ -83,6 +90,9 @@ class ServerSystem(ABC):
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
         self.version = choose_version(version, self.versions, self.title)
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
+        random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
+        tunable = self.tunable if self.chosen.get("settings") == "random" else {}
+        self.drawn = {name: random.choice(values) for name, values in tunable.items()}
         self.facets: dict[str, FacetFactory] = {facet: partial(self._facet, facet) for facet in self.clients}
         self.nodes: Sequence[Node] = ()
         self.commands: dict[str, Sequence[str]] = {}

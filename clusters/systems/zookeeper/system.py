@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from kingslayer.clusters.systems.shared.server import Installed, ServerSystem, write_files
+from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, write_files
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.clusters.systems.zookeeper.install import VERSIONS, install
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
 
@@ -31,14 +32,20 @@ _ROLES: Final = {"leader": "leader", "follower": "follower", "standalone": "lead
 _NOT_SERVING: Final = "not currently serving"
 
 
-class ZooKeeper(ServerSystem):
+class ZooKeeper(UpgradeSystem):
     """ZooKeeper with short timeouts, and otherwise in its default configuration, with fsync on."""
 
     name = "zookeeper"
     title = "ZooKeeper"
     summary = "ZooKeeper: tree of nodes on Zab; linearizable writes, three ways to read"
     versions = VERSIONS
-    options: ClassVar = {"reads": ("quorum", "sync", "plain")}
+    options: ClassVar = {"reads": ("quorum", "sync", "plain"), "fsync": ("on", "off"), "settings": SETTINGS}
+    tunable: ClassVar = {
+        "snapCount": (100, 1000, 10_000),
+        "tickTime": (250, TICK_MS),
+        "maxBatchSize": (1, 10, 1000),
+        "flushDelay": (0, 5),
+    }
     clients: ClassVar = {
         "register": "ZooKeeperRegister",
         "lock": "ZooKeeperLock",
@@ -63,7 +70,8 @@ class ZooKeeper(ServerSystem):
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. All servers start at once, because they look for each other until a majority is there."""
         self.commands = {node.name: self._command(node) for node in nodes}
-        await asyncio.gather(*(_configure(node, number, nodes) for number, node in enumerate(nodes, 1)))
+        settings = {"tickTime": TICK_MS, "forceSync": "yes" if self.chosen["fsync"] == "on" else "no", **self.drawn}
+        await asyncio.gather(*(_configure(node, number, nodes, settings) for number, node in enumerate(nodes, 1)))
         await asyncio.gather(*(self.start(node) for node in nodes))
         await self.wait(nodes, self.ready, "serve", SERVING_TIMEOUT_S)
 
@@ -99,6 +107,12 @@ class ZooKeeper(ServerSystem):
             epoch = after
         raise OSError(f"{node.name}: its epoch changed at each of {STATUS_TRIES_MAX} tries")
 
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        if (told := _field(await _ask(node.ip, "srvr"), "Zookeeper version")) is None:
+            raise OSError("it does not serve")
+        return told.partition("-")[0]
+
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         """Ask the server for the digest of its tree after one transaction: `at`, or the newest one.
 
@@ -128,10 +142,12 @@ class ZooKeeper(ServerSystem):
         return [*self.installed.command, *_JVM, *flags, main, f"{node.folder}/zoo.cfg"]
 
 
-async def _configure(node: Node, number: int, nodes: Sequence[Node]) -> None:
+async def _configure(node: Node, number: int, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
     """Write a server's number and configuration."""
     lines = [
-        f"tickTime={TICK_MS}",
+        *(f"{name}={value}" for name, value in settings.items()),
+        f"minSessionTimeout={2 * TICK_MS}",
+        f"maxSessionTimeout={20 * TICK_MS}",
         f"initLimit={INIT_TICKS}",
         f"syncLimit={SYNC_TICKS}",
         f"dataDir={node.folder}/data",

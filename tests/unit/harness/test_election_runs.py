@@ -12,7 +12,6 @@ from kingslayer.config import RunConfig
 from kingslayer.harness.check import check
 from kingslayer.history import History
 from kingslayer.verdict import Summary
-from kingslayer.workloads.election import ELECTIONS
 from tests.unit.harness.memory_runs import config, run_one
 from tests.unit.harness.virtual_runs import run
 
@@ -84,5 +83,5 @@ def test_everything_that_leaders_do_happens(tmp_path: Path) -> None:
     assert {event["kind"] for op in ok if op.f == "watch" for event in op.value} == {"elected", "changed", "resigned"}
     healed_ns = max(fault.end_ns or 0 for fault in history.faults)
     assert {op.key for op in ok if op.f == "campaign" and op.time > healed_ns} == {
-        f"e{number}" for number in range(ELECTIONS)
+        f"e{number}" for number in range(6)
     }

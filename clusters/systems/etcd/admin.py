@@ -1,0 +1,94 @@
+"""What operators do to etcd, through its JSON gateway; see HasAdministration."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from base64 import b64decode
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.clusters.systems.shared.http import download
+from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.protocols import Node
+
+_ANY_KEY: Final = "AA=="
+
+
+async def compact(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """Drop all old revisions. etcd must then refuse to do it again."""
+    revision = int((await _ask(etcd, node, "kv/range", key=_ANY_KEY))["header"]["revision"])
+    for _ in range(2):
+        try:
+            await _ask(etcd, node, "kv/compaction", revision=revision, physical=True)
+        except OSError as error:
+            if "has been compacted" not in str(error):
+                raise
+            return {"compacted": revision}
+    raise OSError(f"revision {revision} is not compacted")
+
+
+async def defragment(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """Let the node write its database anew. It answers when that is done."""
+    before = await _ask(etcd, node, "maintenance/status")
+    await _ask(etcd, node, "maintenance/defragment")
+    after = await _ask(etcd, node, "maintenance/status")
+    return {"bytes": [int(before["dbSize"]), int(after["dbSize"])]}
+
+
+async def snapshot(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """Fetch a backup. Its last piece must be the checksum of the others."""
+    lines = (await download(etcd.address(node), "POST", "/v3/maintenance/snapshot", b"{}")).splitlines()
+    pieces = [b64decode(msgspec.json.decode(line).get("result", {}).get("blob", "")) for line in lines]
+    data = b"".join(pieces[:-1])
+    if pieces[-1:] != [hashlib.sha256(data).digest()]:
+        raise OSError("the snapshot does not end with its checksum")
+    return {"bytes": len(data)}
+
+
+async def move_leader(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """Make this node the leader; if it leads already, another one."""
+    nodes = [node, *(other for other in etcd.nodes if other is not node)]
+    told = await asyncio.gather(*(_ask(etcd, each, "maintenance/status") for each in nodes))
+    by_id = {status["header"]["member_id"]: each for each, status in zip(nodes, told, strict=True)}
+    if (leader := by_id.pop(told[0].get("leader"), None)) is None:
+        raise OSError("there is no leader")
+    member, successor = next(iter(by_id.items()))
+    await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=member)
+    if (await _ask(etcd, successor, "maintenance/status")).get("leader") != member:
+        raise OSError(f"{successor.name} does not lead")
+    return {"from": leader.name, "to": successor.name}
+
+
+async def alarm(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """Say that the node has no space left. The cluster then refuses writes."""
+    return await _set_alarm(etcd, node, "ACTIVATE", ["NOSPACE"])
+
+
+async def disarm(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+    """End that alarm."""
+    return await _set_alarm(etcd, node, "DEACTIVATE", [])
+
+
+async def _set_alarm(etcd: ServerSystem, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
+    member = (await _ask(etcd, node, "maintenance/status"))["header"]["member_id"]
+    await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
+    alarms = [each["alarm"] for each in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
+    if alarms != wanted:
+        raise OSError(f"its alarms are {alarms}")
+    return {"alarms": alarms}
+
+
+async def _ask(etcd: ServerSystem, node: Node, path: str, **fields: Any) -> Any:
+    return msgspec.json.decode(await download(etcd.address(node), "POST", f"/v3/{path}", msgspec.json.encode(fields)))
+
+
+ACTIONS: Final = {
+    "compact": compact,
+    "defragment": defragment,
+    "snapshot": snapshot,
+    "move-leader": move_leader,
+    "alarm": alarm,
+    "disarm": disarm,
+}

@@ -1,0 +1,102 @@
+"""Upgrade: one server is ended, and the heal starts the next version on the same data.
+
+Each fault changes one node, so the cluster works with two versions between the faults. A node goes back to the old
+version only where the makers support that. Otherwise, when all nodes are upgraded, further faults only restart them.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, Final, Literal
+
+from kingslayer.errors import FaultError
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import LOGS, restart_dead, signal_servers, until, wait_states
+from kingslayer.nemesis.targets import Params
+from kingslayer.protocols import Cluster, HasUpgrades
+
+VERSION_LOOKS_MAX: Final = 3000
+"""About a minute: some servers tell their version only when they serve."""
+
+
+class UpgradeParams(Params, frozen=True):
+    """Parameters of an upgrade.
+
+    Attributes:
+        order: the first of these nodes that still has the old version is upgraded.
+        end: "kill" sends SIGKILL. "stop" sends SIGTERM first, and waits for two seconds.
+        back: the first node that has the new version goes back instead, if that is supported.
+    """
+
+    order: tuple[str, ...]
+    end: Literal["kill", "stop"] = "kill"
+    back: bool = False
+
+    def __post_init__(self) -> None:
+        if not self.order:
+            raise ValueError("order is empty, so no node would be hit")
+
+    def named(self) -> set[str]:
+        return set(self.order)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> UpgradeParams:
+    """Choose the order of the nodes, how the server ends, and the direction."""
+    order = tuple(random.sample(list(nodes), len(nodes)))
+    return UpgradeParams(order, random.choice(("kill", "stop")), back=random.random() < 0.2)
+
+
+class Upgrade:
+    """A server that is dead until the heal starts another version."""
+
+    def __init__(self, cluster: Cluster, params: UpgradeParams) -> None:
+        assert isinstance(cluster.system, HasUpgrades)
+        self._cluster, self._system, self._end = cluster, cluster.system, params.end
+        old = [name for name in params.order if name not in self._system.upgraded]
+        new = [name for name in params.order if name in self._system.upgraded]
+        self._goes_back = self._system.may_go_back and bool(new) and (params.back or not old)
+        self._hit = (new if self._goes_back else old or new)[:1]
+        self._version = cluster.system.version if self._goes_back else self._system.next_version
+
+    async def inject(self) -> dict[str, Any]:
+        if self._end == "stop":
+            await signal_servers(self._cluster.nodes, self._hit, signal.SIGTERM)
+            with suppress(FaultError):
+                await self.verify()
+        await signal_servers(self._cluster.nodes, self._hit, signal.SIGKILL)
+        return {"nodes": self._hit, "to": self._version}
+
+    async def verify(self) -> dict[str, Any]:
+        return {"states": await wait_states(self._cluster.nodes, self._hit, {"dead"}, "not dead")}
+
+    async def heal(self) -> dict[str, Any]:
+        """Start the other version, and wait until the server names it. One that ends is for the checker of recovery."""
+        node = self._cluster.nodes[self._hit[0]]
+        (self._system.upgraded.discard if self._goes_back else self._system.upgraded.add)(node.name)
+        evidence = await restart_dead(self._cluster, self._hit)
+
+        async def look() -> list[str]:
+            try:
+                evidence["version"] = await self._system.running_version(node)
+            except OSError as error:
+                return [] if await node.state() == "dead" else [f"it does not tell its version: {error}"]
+            return [] if evidence["version"] == self._version else [f"it says {evidence['version']}"]
+
+        await until(look, f"{node.name} does not run version {self._version}", LOGS, looks_max=VERSION_LOOKS_MAX)
+        return evidence
+
+
+FAMILY = Family(
+    name="upgrade",
+    summary="ends one server after the other, and starts the next version on its data",
+    params=UpgradeParams,
+    choose=choose,
+    build=Upgrade,
+    holds=("servers", "links", "access"),  # the new server must be able to serve
+    cluster_wide=True,
+    needs=HasUpgrades,
+    why_not_in_all="it tests a second version; ask for it by name",
+)
