@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from subprocess import run
 
-from kingslayer.harness.campaign import COMMAND
+from kingslayer.harness.children import COMMAND
 
 SEEDS = 8
 

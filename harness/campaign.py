@@ -1,18 +1,9 @@
-"""Campaigns: many runs, some at the same time, and one table with the results of each combination.
-
-Each run is a process of its own, `kingslayer run … --json`. So a run that crashes or enters network namespaces does not
-affect the others, and each row of the table has a command that repeats it.
-"""
+"""Campaigns: many runs, some at the same time, and one table with the results of each combination."""
 
 from __future__ import annotations
 
-import contextlib
 import itertools
-import shlex
-import signal
-import subprocess
-import sys
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
@@ -29,38 +20,13 @@ from kingslayer import workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness import session
+from kingslayer.harness.children import Children, Outcome, combination
 from kingslayer.harness.registry import find_system, split_system
 from kingslayer.harness.store import REPORT, RunFolder
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page
-from kingslayer.verdict import WORST_FIRST, Summary
+from kingslayer.verdict import WORST_FIRST
 from kingslayer.visible import visible
-
-COMMAND: Final = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()")
-
-
-class Outcome(msgspec.Struct, frozen=True):
-    """One run of a campaign: its configuration and its result."""
-
-    config: RunConfig
-    summary: Summary
-
-    @property
-    def combination(self) -> tuple[str, str, str]:
-        """The system with its version, the workload, and the families of faults."""
-        return _combination(self.config)
-
-    def line(self) -> str:
-        """Return one line that says how the run ended."""
-        summary = self.summary
-        what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
-        why = summary.error or (summary.anomalies[0].summary if summary.anomalies else "")
-        return f"{what}: {why}" if why else what
-
-
-def _combination(config: RunConfig) -> tuple[str, str, str]:
-    system = f"{config.system}:{config.version}" if config.version else config.system
-    return system, config.workload, ",".join(config.nemesis) or "none"
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,7 +92,7 @@ def check(configs: Sequence[RunConfig]) -> None:
         try:
             session.check_run(config)
         except UsageError as error:
-            what = f"no run was started, because {' '.join(_combination(config))} is not possible: {error.message}"
+            what = f"no run was started, because {' '.join(combination(config))} is not possible: {error.message}"
             raise UsageError(what, error.hint) from error
 
 
@@ -143,77 +109,25 @@ def execute(configs: Sequence[RunConfig], store: Path, jobs: int = 1) -> Generat
     Raises:
         UsageError: a run is not possible as configured.
     """
-    children = _Children()
+    children = Children()
     with children.stopping(), ThreadPoolExecutor(jobs) as pool:
-        running = [pool.submit(_run, config, store, children) for config in configs]
         try:
-            for future in running:
-                code, outcome = future.result()
-                if code == UsageError.exit_code:
-                    raise UsageError(outcome.summary.error or "", f"it was in: {outcome.config.command()}")
-                if code is not None:
-                    yield outcome
+            yield from filter(None, pool.map(lambda config: children.run(config, store), configs))
         finally:
             children.stop()
 
 
-class _Children:
-    """The processes of the runs. A signal to stop is sent to them, so that they heal and check what they have."""
-
-    def __init__(self) -> None:
-        self._running: set[subprocess.Popen[bytes]] = set()
-        self._stopped = False
-
-    def stop(self, number: int = signal.SIGINT, _: object = None) -> None:
-        """Send the signal to all processes, and start no more."""
-        self._stopped = True
-        for child in tuple(self._running):
-            child.send_signal(number)
-
-    @contextlib.contextmanager
-    def stopping(self) -> Iterator[None]:
-        """Call `stop` on Ctrl-C and SIGTERM inside the block."""
-        before = {number: signal.signal(number, self.stop) for number in (signal.SIGINT, signal.SIGTERM)}
-        try:
-            yield
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
-
-    def run(self, argv: Sequence[str]) -> tuple[int, bytes, str] | None:
-        """Run a command; return its exit code and output, or None if the campaign was stopped before."""
-        if self._stopped:
-            return None
-        with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as child:  # noqa: S603 (an argv list)
-            self._running.add(child)
-            if self._stopped:  # since the check above
-                child.send_signal(signal.SIGINT)
-            output, errors = child.communicate()
-            self._running.discard(child)
-        return child.returncode, output, errors.decode(errors="replace")
-
-
-def _run(config: RunConfig, store: Path, children: _Children) -> tuple[int | None, Outcome]:
-    """Return the exit code of a run, None if it did not start, and its result."""
-    argv = [*COMMAND, *shlex.split(config.command())[1:], "--store", str(store), "--json"]
-    done = children.run(argv)
-    if done is None:
-        return None, Outcome(config, Summary(verdict="error"))
-    code, output, errors = done
-    try:
-        summary = msgspec.json.decode(output, type=Summary)
-    except msgspec.DecodeError:
-        last = (errors.strip().splitlines() or ["it printed nothing"])[-1]
-        summary = Summary(verdict="error", error=f"the run ended with code {code}: {last}", seed=config.seed)
-    return code, Outcome(config, summary)
+def by_row(outcomes: Sequence[Outcome]) -> dict[tuple[str, str, str], list[Outcome]]:
+    """Return the outcomes by their combinations, in the order of the runs."""
+    groups: dict[tuple[str, str, str], list[Outcome]] = {}
+    for outcome in outcomes:
+        groups.setdefault(outcome.combination, []).append(outcome)
+    return groups
 
 
 def rows(outcomes: Sequence[Outcome]) -> list[Row]:
     """Return one row for each combination, in the order of the runs."""
-    groups: dict[tuple[str, str, str], list[Outcome]] = {}
-    for outcome in outcomes:
-        groups.setdefault(outcome.combination, []).append(outcome)
-    return [_row(*names, group) for names, group in groups.items()]
+    return [_row(*names, group) for names, group in by_row(outcomes).items()]
 
 
 def _row(system: str, workload: str, nemesis: str, group: Sequence[Outcome]) -> Row:
@@ -244,10 +158,15 @@ def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
     entries = []
     for outcome in outcomes:
         verdict, folder = outcome.summary.verdict, outcome.summary.store
-        link = quote("/".join([*Path(folder).parts[-2:], REPORT])) if folder else ""
+        link = report_link(folder) if folder else ""
         entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
     name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
     return RunFolder(store).write(f"{name}.html", page("campaign.html", grids=grids(entries)))
+
+
+def report_link(folder: str) -> str:
+    """Return the link from a page in the store to the report in the folder of a run."""
+    return quote("/".join([*Path(folder).parts[-2:], REPORT]))
 
 
 def worst(outcomes: Sequence[Outcome]) -> int:

@@ -131,7 +131,7 @@ class Run:
             Exception: the system does not start; or a part of the run failed, and no anomaly was found before.
         """
         config = self.config
-        folder = RunFolder.create(self.store, f"{config.system.rpartition(':')[2]}-{config.version}-{config.workload}")
+        folder = RunFolder.create(self.store, config.name())
         self.observer.phase(f"booting {config.system} {config.version} on {config.nodes} nodes")
         try:
             await unless(self.stop, self.cluster.boot())

@@ -29,8 +29,11 @@ from kingslayer.checkers import MODEL_NAMES, checker_for
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.config import RunConfig
-from kingslayer.harness import campaign, session
+from kingslayer.harness import campaign, search, session
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.night import run as night
+from kingslayer.harness.night.known import read_known
+from kingslayer.harness.night.plan import Night, read_toml, series_of
 from kingslayer.harness.registry import find_system
 from kingslayer.harness.trial import run as trial
 from kingslayer.nemesis import FAMILIES, family
@@ -55,6 +58,13 @@ FOREIGN_OPTIONS = {"--unsafe-no-fsync"}
 FIXTURES = {"run_workload": "RunWorkload", "cluster": "StandingCluster", "each_workload": "str", "each_nemesis": "str"}
 RELAXED = "allow-untyped-defs, allow-untyped-calls, allow-incomplete-defs"
 FOLDERS = "src|harness|checkers|clusters|nemesis|reports|team|workloads|tests|docs|examples|benchmarks"
+
+READERS: dict[str, Callable[[Path], object]] = {
+    "host": lambda path: read_hosts(str(path)),
+    "runs": lambda path: series_of(read_toml(path, Night), path),
+    "finding": read_known,
+}
+"""Of the TOML files that are no schedules, by the name of their tables."""
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
@@ -127,11 +137,13 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(trial, "try_system", stop)
     monkeypatch.setattr(campaign, "execute", stop)
     monkeypatch.setattr(campaign, "check", stop)
+    monkeypatch.setattr(night, "run_night", stop)
+    monkeypatch.setattr(search, "search", accept)
     monkeypatch.setattr(actions, "on_team", stop)
     monkeypatch.setattr(actions, "serve", stop)
     monkeypatch.setattr(team_commands, "require", lambda _: None)
     monkeypatch.setattr(guard, "install", stop)
-    for name in ("check", "export", "report", "clean", "serve"):
+    for name in ("check", "export", "report", "clean", "serve", "shrink", "triage"):
         monkeypatch.setattr(cli.commands[name], "callback", stop)
     for words in commands(page, "kingslayer"):
         if len(words) == 1 or any(map(PLACEHOLDER.fullmatch, words)):
@@ -179,7 +191,7 @@ def test_options_in_the_text_exist(page: Path, pytestconfig: pytest.Config) -> N
 
 @every_page
 def test_toml_is_read(page: Path, tmp_path: Path, pytestconfig: pytest.Config) -> None:
-    """Each TOML block is a schedule that can be planned and replayed, names hosts, or has options of pytest."""
+    """Each TOML block is a schedule that can be replayed, another file of ours, or has options of pytest."""
     for text in blocks(page, "toml"):
         given = tomllib.loads(text)
         if "tool" in given:
@@ -187,8 +199,8 @@ def test_toml_is_read(page: Path, tmp_path: Path, pytestconfig: pytest.Config) -
                 pytestconfig.getini(name)
             continue
         (tmp_path / "mine.toml").write_text(text)
-        if "host" in given:
-            assert read_hosts(str(tmp_path / "mine.toml"))
+        if table := next((name for name in READERS if name in given), None):
+            assert READERS[table](tmp_path / "mine.toml")
             continue
         first, again = (language.read(tmp_path / "mine.toml", NODES, 120, 6, [*FAMILIES], Random(1)) for _ in "12")
         assert first.steps

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kingslayer.harness.cli import check, lists, new, output, run, serve, trial
+from kingslayer.harness.cli import check, findings, lists, new, output, run, serve, trial
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
 
@@ -46,7 +46,7 @@ def cli() -> None:
 
 for command in (
     run.run, trial.trial, run.campaign, check.check, check.report, serve.serve, check.export,
-    lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
+    findings.shrink, findings.triage, lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
 ):  # fmt: skip
     cli.add_command(command)
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kingslayer.errors import HarnessError
+from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.terminal import say
 
@@ -128,7 +128,7 @@ def config(system: str, flags: dict[str, Any]) -> RunConfig:
 
 
 @click.command("campaign")
-@click.argument("systems", metavar="SYSTEM...", nargs=-1, required=True)
+@click.argument("systems", metavar="SYSTEM...|FILE.toml", nargs=-1, required=True)
 @click.option(
     "--workload", "workloads", default="", metavar="NAMES", help="Workloads, such as lock,register. By default all."
 )
@@ -152,6 +152,9 @@ def config(system: str, flags: dict[str, Any]) -> RunConfig:
 @click.option(
     "--jobs", default=1, show_default=True, metavar="N", type=click.IntRange(1, 16), help="Number of runs at a time."
 )
+@click.option(
+    "--scheduler", default="", metavar="ADDRESS", help="With a FILE: the workers of this dask scheduler do the runs."
+)
 @options.BACKEND
 @options.FACETS
 @options.OPTIONS
@@ -162,7 +165,8 @@ def campaign(
 ) -> int:
     """Do many runs and show the verdicts in one table.
 
-    Each row is a SYSTEM with one workload and one choice of faults.
+    Each row is a SYSTEM with one workload and one choice of faults. A FILE.toml describes a whole night instead: it
+    resumes after an interruption, and only findings that are new make it fail. See docs/how-to-night.md.
     """
     import msgspec
 
@@ -170,6 +174,8 @@ def campaign(
     from kingslayer.harness import campaign
     from kingslayer.workloads import interval_s
 
+    if flags["scheduler"] or any(name.endswith(".toml") for name in systems):
+        return _night(systems, store, as_json, flags)
     base = RunConfig(
         system="", nodes=flags["nodes"], backend=flags["backend"], facets=flags["facets"], options=flags["options"],
         seed=flags["seed"], time_limit_s=flags["time_limit"], rate=flags["rate"],
@@ -197,6 +203,30 @@ def campaign(
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     worst = campaign.worst(outcomes) if outcomes else 130
     return 130 if len(outcomes) < len(configs) and worst != 1 else worst
+
+
+def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, Any]) -> int:
+    """Do the campaign that a file describes, and return the exit code."""
+    import msgspec
+
+    from kingslayer.harness import campaign
+    from kingslayer.harness.night import formats, journal, run
+
+    if len(words) > 1 or not words[0].endswith(".toml"):
+        raise UsageError("a night needs one FILE.toml, and no SYSTEM", "docs/how-to-night.md describes the file")
+    context = click.get_current_context()
+    typed = click.core.ParameterSource.COMMANDLINE
+    given = {each.opts[0] for each in context.command.params if context.get_parameter_source(each.name or "") is typed}
+    if others := sorted(given - {"systems", "--jobs", "--scheduler", "--store", "--json"}):
+        raise UsageError(f"{others[0]} cannot be used with a file", f"say it in {words[0]}")
+    jobs = flags["jobs"] if "--jobs" in given else None
+    results = run.run_night(Path(words[0]), store, lambda line: say(line, err=True), jobs, flags["scheduler"])
+    if as_json:
+        say(msgspec.json.encode(results).decode())
+    else:
+        campaign.show([msgspec.structs.replace(row, replay="") for row in results.rows])
+        say(f"\n{formats.text(results)}\nresults: {store / journal.LATEST / formats.HTML}")
+    return results.exit_code
 
 
 @click.command("clean")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from kingslayer.config import RunConfig
+from kingslayer.config import RunConfig, families
 from kingslayer.errors import UsageError
 from kingslayer.harness.registry import split_system
 
@@ -35,12 +35,6 @@ def run_config(values: Mapping[str, str | None]) -> RunConfig:
         time_limit_s=_number("cluster-time-limit", values["cluster-time-limit"], float, 0.1),
         seed=secrets.randbelow(10**6) if seed is None else _number("cluster-seed", seed, int, 0),
     )
-
-
-def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:
-    """Return the families of faults in "partition,kill" or in a sequence of names. "none" is no family."""
-    names = nemesis.split(",") if isinstance(nemesis, str) else nemesis
-    return tuple(dict.fromkeys(name for name in map(str.strip, names) if name and name != "none"))
 
 
 def _varieties(text: str) -> dict[str, str]:

@@ -11,12 +11,11 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from kingslayer.config import RunConfig
+from kingslayer.config import RunConfig, families
 from kingslayer.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
 from kingslayer.harness import search, session
 from kingslayer.harness.interrupt import Interrupted
 from kingslayer.harness.plugin.log import Log
-from kingslayer.harness.plugin.options import families
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.registry import split_system
 from kingslayer.harness.runner import Result
@@ -27,6 +26,7 @@ from kingslayer.nemesis.schedule.run_plan import expand
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
 """Shorter faults, with the quiet after them, hardly disturb a cluster."""
+_SIMULATE: Final = f'add backend="{VIRTUAL}", or choose the cluster by options of pytest'
 
 
 class RunWorkload:
@@ -70,6 +70,7 @@ class RunWorkload:
         schedule: str | Path = "",
         system: str | None = None,
         backend: str | None = None,
+        nodes: int | None = None,
         seeds: int = 1,
     ) -> Result:
         """Start the system without data, run a workload on it under faults, and check what the clients saw.
@@ -88,7 +89,7 @@ class RunWorkload:
             interval: mean seconds from one fault to the next. By default each family gets its turn if there is time.
             seed: of the run. By default it follows from `--cluster-seed` and the test's id.
             schedule: a file with faults to replay.
-            system, backend: with the backend "memory", this system runs in virtual time, and needs no `--cluster`.
+            system, backend, nodes: with the backend "memory", this system is simulated, and needs no `--cluster`.
             seeds: do simulated runs with so many seeds, from `seed` on, until one is invalid.
 
         Returns:
@@ -103,16 +104,16 @@ class RunWorkload:
         default = self._config
         faults = default.nemesis if nemesis is None else families(nemesis)
         limit = default.time_limit_s if time_limit is None else time_limit
-        if interval is None:
-            interval = min(default.interval_s, _interval_s(limit, len(expand(faults))))
+        usual_s = min(default.interval_s, _interval_s(limit, len(expand(faults))))
         changes = {
             "workload": workload,
             "nemesis": faults,
             "time_limit_s": limit,
-            "interval_s": interval,
+            "interval_s": usual_s if interval is None else interval,
             "options": dict(options or {}),
             "concurrency": concurrency,
             "rate": rate,
+            "nodes": nodes,
             "op_timeout_s": op_timeout,
             "seed": self._derived_seed() if seed is None else seed,
             "schedule": str(schedule),
@@ -121,9 +122,8 @@ class RunWorkload:
         config = msgspec.structs.replace(default, **{name: each for name, each in changes.items() if each is not None})
         if backend == VIRTUAL:
             return self._simulate(config, system or default.system, seeds)
-        if backend or system or seeds != 1:
-            what = "system, backend and seeds are for simulated runs"
-            raise UsageError(what, f'add backend="{VIRTUAL}", or choose the cluster by options of pytest')
+        if backend or system or nodes or seeds != 1:
+            raise UsageError("system, backend, nodes and seeds are for simulated runs", _SIMULATE)
         return self._run(config, self._on_cluster, self._replay())
 
     def _on_cluster(self, config: RunConfig) -> Result:

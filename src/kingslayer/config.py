@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import shlex
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -66,6 +67,10 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             if not 0 <= value < math.inf:
                 raise UsageError(f"the {name.removesuffix('_s').replace('_', ' ')} is {value}", "give a finite number")
 
+    def name(self) -> str:
+        """Return what the run tests, such as etcd-3.5.1-register."""
+        return f"{self.system.rpartition(':')[2]}-{self.version}-{self.workload}"
+
     def node_names(self) -> list[str]:
         """Return the names of the nodes: n1, n2, …"""
         return [f"n{number}" for number in range(1, self.nodes + 1)]
@@ -96,6 +101,12 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         for option, value in self.options.items():
             words += ["--option", f"{option}={value}"]
         return shlex.join(words)
+
+
+def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the families of faults in "partition,kill" or in a sequence of names. "none" is no family."""
+    names = nemesis.split(",") if isinstance(nemesis, str) else nemesis
+    return tuple(dict.fromkeys(name for name in map(str.strip, names) if name and name != "none"))
 
 
 class When(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

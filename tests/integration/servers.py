@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from kingslayer.parts import Endpoint
-from kingslayer.protocols import ClientProcess, Node
+from kingslayer.protocols import ClientProcess, Node, System
 
 
 class Servers:
@@ -18,6 +18,7 @@ class Servers:
     """
 
     membership = None
+    system: System
 
     def __init__(self, nodes: Sequence[Node], argv: Sequence[str] = (), harness: Endpoint | None = None) -> None:
         self.nodes: Mapping[str, Node] = {node.name: node for node in nodes}

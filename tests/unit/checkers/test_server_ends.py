@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import signal
+from collections.abc import Sequence
 
 import pytest
 
 from kingslayer.checkers.every_run.server_ends import ServerEnds, interference
 from kingslayer.history import History
-from kingslayer.op import ENDED
+from kingslayer.op import ENDED, FINAL, RUN
 from tests.unit.checkers.histories import SECOND_NS, Did, fault, stall
 from tests.unit.checkers.histories import history as events_of
 
@@ -52,3 +53,21 @@ def test_a_lost_machine_is_interference() -> None:
     """A container that was removed in the middle of a run is an error of the run."""
     lost = Did(ENDED, kind="info", begin=float("-inf"), end=20, process="ended:n1", node="n1", error="the agent ended")
     assert interference(events_of([lost])) == ["the machine of a node was lost during the run: the agent ended"]
+
+
+def loop(
+    code: int = 1, ends_s: Sequence[int] = (11, 12, 13), late: Sequence[str] = (), kind: str = "kill"
+) -> list[str]:
+    """Return the anomalies of a run whose final phase begins at 10 s."""
+    final = Did(FINAL, value={"late": [*late], "nodes": 3}, begin=10, end=10.5, process=RUN)
+    values = [{"time_ns": at_s * SECOND_NS, "code": code} for at_s in ends_s]
+    ends = [Did(ENDED, answer=each, begin=float("-inf"), end=20, process="ended:n1", node="n1") for each in values]
+    return [each.kind for each in ServerEnds().check(events_of([fault(kind, 2, 3), final, *ends])).anomalies]
+
+
+def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
+    """A server may end while it waits for the others, and after damage to its files."""
+    assert loop() == ["restart loop"]
+    assert (
+        loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(kind="damage") == loop(0) == loop(-signal.SIGKILL) == []
+    )

@@ -1,0 +1,78 @@
+"""Commands for what was found: `shrink` makes a test of it, and `triage` marks it as known."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+import click
+
+from kingslayer.errors import UsageError
+from kingslayer.harness.cli import output
+from kingslayer.terminal import say
+
+FOLDER = click.Path(file_okay=False, path_type=Path)
+
+
+@click.command("shrink")
+@click.argument("folder", type=FOLDER)
+@click.option("--to", default=Path("regressions"), show_default=True, type=FOLDER, help="Folder for the test.")
+@click.option("--kind", default="", metavar="NAME", help="The anomaly that must stay. By default the earliest.")
+@click.option(
+    "--minutes",
+    default=10.0,
+    show_default=True,
+    metavar="N",
+    type=click.FloatRange(0),
+    help="About how long it may take.",
+)
+@click.option(
+    "--jobs", default=4, show_default=True, metavar="N", type=click.IntRange(1, 16), help="Number of runs at a time."
+)
+def shrink(folder: Path, to: Path, kind: str, minutes: float, jobs: int) -> int:
+    """Turn an invalid run into a small regression test.
+
+    It repeats the run in FOLDER with fewer faults, seconds, nodes, clients and keys, for as long as the anomaly stays.
+    The exit code is 3 if the anomaly does not come again.
+    """
+    from kingslayer.harness.shrink import run
+
+    found = run.shrink(folder, to, partial(say, err=True), kind=kind, minutes=minutes, jobs=jobs)
+    output.lines(found.rates)
+    if found.test is None:
+        say("The anomaly is too rare for a test. That says nothing against the verdict of the stored run.")
+        return 3
+    say(f"test: {found.test}")
+    return 0
+
+
+@click.command("triage")
+@click.argument("folder", default=Path("store/latest-night"), type=FOLDER)
+@click.option("--yes", is_flag=True, help="Mark all new findings as known, without asking.")
+def triage(folder: Path, yes: bool) -> None:
+    """Mark new findings of a night as known.
+
+    It shows each new finding of the night in FOLDER, by default the latest one, and asks. Known findings go into the
+    night's known.toml, and do not fail later nights.
+    """
+    import msgspec
+
+    from kingslayer.harness.night.formats import JSON
+    from kingslayer.harness.night.known import add_known, read_known
+    from kingslayer.harness.night.results import Results
+
+    try:
+        results = msgspec.json.decode((folder / JSON).read_bytes(), type=Results)
+    except (OSError, msgspec.DecodeError) as error:
+        raise UsageError(f"{folder} has no results of a night: {error}", "give one like store/latest-night") from None
+    path = Path(results.known_file)
+    known = {each.key for each in read_known(path)}
+    new = [each for each in results.new if each.key not in known]
+    for each in new:
+        say(f"\n{each.title}, in {each.hits} of {each.runs} runs\n  {each.example}\n  {each.store}/report.html")
+        if yes or click.confirm("Is it known from now on?"):
+            note = "" if yes else click.prompt("A note, such as a link to its issue", default="", show_default=False)
+            add_known(path, msgspec.structs.replace(each, note=note))
+            say(f"added to {path}")
+    if not new:
+        say("There is no new finding.")

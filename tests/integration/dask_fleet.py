@@ -1,0 +1,62 @@
+"""A dask scheduler and its workers, each in a container that sees this machine's Python and the project, read-only."""
+
+from __future__ import annotations
+
+import secrets
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import distributed
+
+from kingslayer.clusters.packages import images
+from tests.source import ROOT
+
+_UNTIL_STDIN_ENDS = 'cd /tmp; "$@" & cat >/dev/null'
+"""So the containers end with this process, also after kill -9."""
+
+
+class Fleet(NamedTuple):
+    """The address of the scheduler, and the names of the containers: the scheduler's first."""
+
+    address: str
+    containers: list[str]
+
+    def kill(self, number: int) -> None:
+        """Kill a container."""
+        subprocess.run(["docker", "kill", self.containers[number]], capture_output=True, check=True)
+
+
+@contextmanager
+def fleet(workers: int) -> Iterator[Fleet]:
+    """Start a scheduler, and workers that do one run at a time in network namespaces."""
+    images.ensure()
+    names = [f"dask-test-{secrets.token_hex(4)}" for _ in range(workers + 1)]
+    shown = {
+        "/usr",
+        "/etc/alternatives",
+        sys.prefix,
+        sys.base_prefix,
+        str(ROOT),
+        str(Path(distributed.__file__).parents[1]),
+    }
+    docker = ["docker", "run", "--rm", "-i", "--privileged", *(f"--volume={path}:{path}:ro" for path in shown)]
+    with ExitStack() as stack:
+
+        def start(name: str, words: str, awaited: str) -> str:
+            dask = [sys.executable, "-m", "dask", *words.split(), "--no-dashboard"]
+            argv = [*docker, "--name", name, "--entrypoint=sh", images.node_tag(), "-c", _UNTIL_STDIN_ENDS, "sh", *dask]
+            child = stack.enter_context(
+                subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            )
+            stack.callback(subprocess.run, ["docker", "rm", "--force", name], capture_output=True)
+            assert child.stderr
+            return next(line for line in child.stderr if awaited in line).split()[-1]
+
+        address = start(names[0], "scheduler", "Scheduler at:")
+        for name in names[1:]:
+            start(name, f"worker {address} --nthreads 1 --no-nanny", "Registered to:")
+        yield Fleet(address, names)

@@ -1,0 +1,64 @@
+"""What operators do to real servers: upgrades, administration, and settings."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kingslayer.harness.store import RunFolder
+from kingslayer.nemesis.families.admin import ACTIONS
+from tests.integration.test_etcd_disks import NODES, scheduled
+from tests.integration.test_whole_runs import kingslayer
+
+pytestmark = pytest.mark.netns
+LONG = pytest.mark.long
+
+
+def run(folder: Path, words: str, kind: str, *params: dict[str, Any], code: int = 0) -> list[Any]:
+    """Do a run with a fault every second, and return the evidence of the injections and the heals."""
+    steps = [{"kind": kind, "start_s": at, "stop_s": at + 0.3, "params": each} for at, each in enumerate(params, 1)]
+    words += " --nodes 3 --backend netns --rate 100 --seed 1 --json --option settings=random"
+    done = kingslayer(
+        folder, "run", "--time-limit", str(len(steps) + 1), *words.split(), *scheduled(folder, *steps), code=code
+    )
+    said = json.loads(done.stdout)
+    assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
+    events = RunFolder(folder / said["store"]).history().non_client_events
+    return [op.value["evidence"] for op in events if (op.process, op.type) == ("nemesis", "ok")]
+
+
+@pytest.mark.parametrize(
+    ("words", "actions"),
+    [
+        ("etcd --workload watch", ACTIONS),
+        pytest.param("consul", ["snapshot"], marks=LONG),
+        pytest.param("nats --concurrency 1", ["move-leader"], marks=LONG),
+        pytest.param("redis", ["compact", "snapshot"], marks=LONG),
+    ],
+)
+def test_the_server_confirms_each_action(tmp_path: Path, words: str, actions: list[str]) -> None:
+    """Watches that etcd refuses because of such a compaction are no anomaly."""
+    params = [{"target": "one", "nodes": ["n2"], "actions": [action]} for action in actions]
+    assert all(run(tmp_path, words, "admin", *params)[::2])
+
+
+@LONG
+@pytest.mark.parametrize(
+    ("system", "new", "last"),
+    [
+        ("etcd:3.4.23", "3.5.1", "3.5.1"),
+        ("etcd:3.5.1", "3.5.16", "3.5.1"),
+        ("etcd:3.5.16", "3.5.30", "3.5.16"),
+        ("zookeeper:3.8.0", "3.9.3", "3.9.3"),
+        ("zookeeper:3.9.3", "3.9.6", "3.9.3"),
+        ("nats:2.9.10", "2.10.27", "2.10.27"),
+        ("nats:2.10.27", "2.15.1", "2.15.1"),
+    ],
+)
+def test_nodes_go_back_only_between_patch_releases(tmp_path: Path, system: str, new: str, last: str) -> None:
+    """Each server names its version after the heal."""
+    evidence = run(tmp_path, f"{system} --concurrency 1", "upgrade", *[{"order": NODES}] * 4)
+    assert [each["version"] for each in evidence[1::2]] == [new, new, new, last]

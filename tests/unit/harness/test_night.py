@@ -1,0 +1,145 @@
+"""Nights: their file, the order of their runs, known findings, results, and how they resume."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import islice
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner
+
+from kingslayer.config import RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.harness.children import Children, Outcome
+from kingslayer.harness.cli.main import cli
+from kingslayer.harness.night import run
+from kingslayer.harness.night.known import read_known
+from kingslayer.harness.night.plan import Night, Series, in_order, read_toml, series_of
+from kingslayer.harness.night.results import Results
+from kingslayer.verdict import Anomaly, Summary
+from tests.source import ROOT
+
+RUNS = '[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nfaults = ["none"]\ntime_limit = 0.5\n'
+LATEST = Path("store/latest-night")
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty working folder."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(run, "POLL_S", 0.002)
+
+
+def night(text: str) -> Results:
+    """Do a night."""
+    Path("night.toml").write_text(text)
+    return run.run_night(Path("night.toml"), Path("store"), print)
+
+
+def answer(monkeypatch: pytest.MonkeyPatch, *results: str) -> list[int]:
+    """Let runs end as "valid", "error", "Ctrl-C" or a kind of anomaly. Return the list that gets their seeds."""
+    seeds: list[int] = []
+
+    def one(children: Children, config: RunConfig, _: Path) -> Outcome:
+        result = results[len(seeds) % len(results)]
+        seeds.append(config.seed)
+        if result == "Ctrl-C":
+            children.stop()
+        if result in ("valid", "error"):
+            return Outcome(config, Summary(verdict="valid" if result == "valid" else "error"))
+        anomaly = Anomaly(checker="", kind=result, summary="<script>\x00")
+        return Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,)))
+
+    monkeypatch.setattr(Children, "run", one)
+    return seeds
+
+
+def junit() -> list[str]:
+    """Return the results in the latest JUnit file."""
+    return [each.tag for each in ElementTree.parse(LATEST / "junit.xml").findall("*/*")]
+
+
+def test_a_real_run_gets_into_all_formats() -> None:
+    """The page links to its report."""
+    results = night(f'{RUNS}options = {{ bug = "stale-reads" }}')
+    assert (results.exit_code, junit()) == (1, ["failure"])
+    assert "stale read, in 1 of 1 run" in (LATEST / "summary.txt").read_text()
+    report = Path(results.new[0].store, "report.html")
+    assert report.exists()
+    assert f'href="../{report.relative_to("store")}"' in (LATEST / "results.html").read_text()
+
+
+def test_only_new_findings_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A finding is new, then known, then absent. Another kind is new, and so is another version."""
+    answer(monkeypatch, "stale read")
+    assert night(RUNS).exit_code == 1
+    assert CliRunner().invoke(cli, ["triage"], input='y\nsee "7" \\ é\n').exit_code == 0
+    assert [each.note for each in read_known(Path("known.toml"))] == ['see "7" \\ é']
+    assert (night(RUNS).exit_code, junit()) == (0, ["skipped"])
+    answer(monkeypatch, "lost update")
+    results = night(RUNS)
+    assert [each.kind for each in results.new + results.absent] == ["lost update", "stale read"]
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "other"\nkind = "lost update"')
+    results = night(RUNS)
+    assert (results.exit_code, results.absent) == (1, [])
+
+
+def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One error among valid runs does not fail a night."""
+    answer(monkeypatch, "error", "error", "valid")
+    assert (night(RUNS).exit_code, junit()) == (4, ["error"])
+    assert (night(f"{RUNS}seeds = 2").exit_code, junit()) == (0, [])
+
+
+def test_a_night_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It repeats only the run that was stopped, also if its journal is cut off. After its end, a new night begins."""
+    before = answer(monkeypatch, "valid", "valid", "Ctrl-C")
+    assert night(f"{RUNS}seeds = 4").exit_code == 130
+    with (LATEST / "runs.jsonl").open("a") as file:
+        file.write('{"elapsed')
+    after = answer(monkeypatch, "valid")
+    assert night(f"{RUNS}seeds = 4").verdicts == {"valid": 4}
+    assert after == [before[2], before[2] + 1]
+    night(f"{RUNS}seeds = 4")
+    assert len(after) == 6
+
+
+def test_the_time_ends_a_night(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its seeds have no limit then."""
+    answer(monkeypatch, "valid")
+    assert night(f"minutes = 0.005\n{RUNS}").is_finished
+
+
+def test_weights_hold_at_any_time() -> None:
+    """Each series runs once before any runs twice."""
+    series = [Series(RunConfig(system="a"), None, 3), Series(RunConfig(system="b"), None, 1)]
+    names = [each.system for each in islice(in_order(series, 0), 42)]
+    assert (set(names[:2]), Counter(names)) == ({"a", "b"}, {"a": 31, "b": 11})
+
+
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        (f"minuts = 1\n{RUNS}", "unknown field `minuts`"),
+        (f"{RUNS}node = 1", r"number 1.*unknown field `node`"),
+        (f"{RUNS}weight = 0", "weight"),
+        (RUNS.replace("memory", "etcd:9"), "etcd 9 is not a known version"),
+        (RUNS.replace("none", "upgrade"), "no upgrade with memory"),
+        (f'known = "night.toml"\n{RUNS}', "unknown field"),
+        ("[[runs", "night.toml: Expected"),
+    ],
+)
+def test_a_mistake_is_told_before_the_first_run(text: str, told: str) -> None:
+    """Nothing is stored."""
+    with pytest.raises(UsageError, match=told):
+        night(text)
+    assert not Path("store").exists()
+
+
+def test_the_example_is_read() -> None:
+    """With its known findings."""
+    path = ROOT / "examples/night/night.toml"
+    versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, Night), path)}
+    assert {each.key[:2] for each in read_known(path.with_name("known.toml"))} <= versions
