@@ -70,7 +70,15 @@ def recover(buffer: bytes) -> Recovered:
             vote = Vote(first, second or None)
         elif kind == SNAPSHOT:
             snapshot = Snapshot(first, second, data)
-    return Recovered(Saved(vote, entries, snapshot), offset, flushed, max(0, len(buffer.rstrip(b"\0")) - offset))
+    return Recovered(Saved(vote, entries, snapshot), offset, flushed, max(0, _used(buffer) - offset))
+
+
+def _used(buffer: bytes) -> int:
+    """Return the length without the zeros at the end. There are megabytes of them, and `rstrip` alone is slow."""
+    end, zeros = len(buffer), bytes(1 << 16)
+    while buffer.endswith(zeros, 0, end):
+        end -= len(zeros)
+    return len(buffer[:end].rstrip(b"\0"))
 
 
 def _single(buffer: bytes, place: int, kind: int) -> Record:
