@@ -13,7 +13,8 @@ from kingslayer.clusters.systems.coordinator.lock import wait_and_take
 from kingslayer.facets import ElectionEvent, Leadership
 
 
-def _key(election: str) -> str:
+def key_of(election: str) -> str:
+    """Return the key that holds the leader of an election."""
     return f"election/{election}"
 
 
@@ -22,7 +23,7 @@ class CoordinatorElection(NodeClient):
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
         """Wait until `candidate` leads."""
-        taken = await wait_and_take(self._connection, _key(election), candidate, ttl_s)
+        taken = await wait_and_take(self._connection, key_of(election), candidate, ttl_s)
         return Leadership(candidate, taken["revision"])
 
     async def renew(self, election: str, leadership: Leadership) -> bool:
@@ -35,16 +36,16 @@ class CoordinatorElection(NodeClient):
 
     async def leader(self, election: str) -> Leadership | None:
         """Return who leads now."""
-        return _leadership(await self._connection.read(path_of(_key(election))))
+        return _leadership(await self._connection.read(path_of(key_of(election))))
 
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield who leads now, and then every change, from the revision at which the first answer was true."""
-        now, at = await self._connection.read_at(path_of(_key(election)))
+        now, at = await self._connection.read_at(path_of(key_of(election)))
         leader = _leadership(now)
         if leader is not None:
             yield ElectionEvent("elected", leader)
-        async for line in self._connection.changes(**{"prefix": _key(election), "from": at + 1}):
-            if line.get("key") != _key(election):
+        async for line in self._connection.changes(**{"prefix": key_of(election), "from": at + 1}):
+            if line.get("key") != key_of(election):
                 continue
             before, leader = leader, None if line.get("removed") else _leadership(line)
             if leader is None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 from zlib import crc32
 
-from kingslayer.clusters.systems.coordinator.machine.keys import Change, Keys
+from kingslayer.clusters.systems.coordinator.machine.keys import Change, Keys, Value
 from kingslayer.clusters.systems.coordinator.machine.leases import Leases
 from kingslayer.clusters.systems.coordinator.machine.members import Members
 from kingslayer.clusters.systems.coordinator.machine.outcome import (
@@ -137,14 +137,14 @@ class State:
             holder.keys[key] = None
         return self._changed(self.keys.set(key, text, lease))
 
-    def _transact(self, parts: Iterable[tuple[str, str, str]]) -> Outcome:
+    def _transact(self, parts: Sequence[tuple[str, str, str]]) -> Outcome:
         """Read, set or append to several keys, one after the other. If one part is impossible, nothing happens."""
         now: dict[str, str] = {}
         written: dict[str, None] = {}
         answers = []
         for f, key, text in parts:
             if key not in now:
-                now[key] = before.text if (before := self.keys.get(key)) else ABSENT
+                now[key] = self._read(key)
             answers.append(now[key] if f == "r" else text)
             if f == "append":
                 if now[key] != ABSENT and now[key][0] != "[":
@@ -152,9 +152,17 @@ class State:
                 text = f"[{text}]" if now[key] in (ABSENT, "[]") else f"{now[key][:-1]},{text}]"
             if f != "r":
                 now[key], written[key] = text, None
-        for key in written:
-            self._set(key, now[key], 0, None)
+        self._write({key: now[key] for key in written})
         return Outcome(DONE, f'{{"values": [{", ".join(answers)}]}}')
+
+    def _read(self, key: str) -> str:
+        """Return the value with which a transaction begins."""
+        return found.text if (found := self.keys.get(key)) else ABSENT
+
+    def _write(self, changes: Mapping[str, str]) -> None:
+        """Set the values that a transaction has written."""
+        for key, text in changes.items():
+            self._set(key, text, 0, None)
 
     def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
         """Do the parts at one revision: ["put", key, text, lease], ["range", first, end] or ["delete", first, end].
@@ -173,7 +181,7 @@ class State:
                 if name == "put":
                     self._set(key, more[0], more[1], None)
                 elif name != "if":
-                    found = self.keys.between(key, more[0])
+                    found = self._seen(name, key, more[0])
                     seen.append(", ".join(f"[{json.dumps(each)}, {at.text}, {at.revision}]" for each, at in found))
                     for each, _ in found if name == "delete" else ():
                         self._detach(each)
@@ -184,6 +192,10 @@ class State:
             if self.keys.get(key) is None:
                 self._give_to_next(key)
         return result
+
+    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, Value]]:
+        """Return the keys that the part "range" or "delete" of a commit sees."""
+        return self.keys.between(first, end)
 
     def _delete(self, key: str) -> Outcome:
         """Remove a key."""

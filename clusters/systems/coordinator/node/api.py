@@ -32,6 +32,7 @@ from kingslayer.clusters.systems.coordinator.node.member_api import MEMBER_ROUTE
 from kingslayer.clusters.systems.coordinator.node.replica import Replica
 from kingslayer.clusters.systems.coordinator.node.requests import (
     BadRequestError,
+    Fields,
     Route,
     canonical,
     check_fields,
@@ -48,13 +49,13 @@ WAIT_US_MAX: Final = 4_000_000
 """A request can wait so long for a key. The node answers every request somewhat later than this."""
 
 
-def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes) -> Outcome | None:
+def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes | Fields) -> Outcome | None:
     """Carry out a request.
 
     Args:
         replica: of this node.
         client: gets the outcome in a later turn of the replica, if this returns None.
-        method, target, body: of the request.
+        method, target, body: of the request. A client in the same process can give the decoded body.
 
     Returns:
         The outcome, if it is known at once.
@@ -68,7 +69,7 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     if route is None:
         known = _ROUTES.get(kind) or [f"/{one}" for one in (*_ROUTES, "changes")]
         raise BadRequestError(f"{method} {path}: there is no such request, only {', '.join(known)}", NOT_ALLOWED)
-    fields = _query(query) if method == "GET" else _object(body)
+    fields = _query(query) if method == "GET" else body if isinstance(body, Mapping) else _object(body)
     check_fields(fields, route.fields)
     try:
         return route.carry_out(replica, client, unquote(name, errors="strict"), fields)
@@ -78,7 +79,7 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
 
 def _query(text: str) -> dict[str, str]:
     try:
-        return dict(parse_qsl(text, keep_blank_values=True, errors="strict"))
+        return dict(parse_qsl(text, keep_blank_values=True, errors="strict")) if text else {}
     except ValueError as error:
         raise BadRequestError(f"the query cannot be read: {error}") from None
 

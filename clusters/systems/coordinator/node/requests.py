@@ -13,6 +13,8 @@ BAD_REQUEST: Final = 400
 TIME_S_MAX: Final = 10 * 365 * 24 * 3600
 """Ten years: longer times are mistakes."""
 
+_CANONICAL: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
+
 Fields = Mapping[str, Any]
 
 
@@ -54,7 +56,7 @@ def check_fields(fields: Fields, known: str) -> None:
 
 def canonical(value: Any) -> str:
     """Return a value as JSON text. Equal values have equal texts."""
-    return json.dumps(value, sort_keys=True, separators=(",", ":"))
+    return _CANONICAL.encode(value)
 
 
 def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:
