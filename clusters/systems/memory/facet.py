@@ -4,26 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from types import coroutine
-from typing import Concatenate, Generic, ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar
 
-from kingslayer.clusters.systems.memory.replicas import Replica
+from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
 from kingslayer.errors import Definite, Indefinite
 
-S = TypeVar("S")
 T = TypeVar("T")
 P = ParamSpec("P")
 
 
-class MemoryFacet(Generic[S]):
+class MemoryFacet:
     """A client of one node. Calls to a node that is cut off hang; a dead node refuses them.
 
     Args:
-        state: the facet's state, which all nodes share. Its methods take the replica of the node that is asked.
+        replicas: of all nodes.
         replica: of this client's node.
     """
 
-    def __init__(self, state: S, replica: Replica) -> None:
-        self._state = state
+    def __init__(self, replicas: Replicas, replica: Replica) -> None:
+        self._replicas = replicas
         self._replica = replica
         self._node = replica.node
 
@@ -35,12 +34,12 @@ class MemoryFacet(Generic[S]):
     async def close(self) -> None:
         """Do nothing: there is no connection."""
 
-    async def _do(self, operation: Callable[Concatenate[Replica, P], T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Do one operation of the state at one instant, as soon as the node serves."""
+    async def _do(self, operation: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Do one operation at one instant, as soon as the node serves."""
         await turn()
         if self._replica.group is None:
             await self._served()
-        result = operation(self._replica, *args, **kwargs)
+        result = operation(*args, **kwargs)
         await turn()
         if not self._node.running:
             await self._answered()

@@ -1,22 +1,24 @@
-"""Facet "register" in memory: the keys of the replicas themselves."""
+"""Facet "register" in memory: the keys of the replicas themselves.
+
+Benchmarks measure the harness with these registers. So they bypass the state machine and its JSON.
+"""
 
 from __future__ import annotations
 
 from typing import Any
 
 from kingslayer.clusters.systems.memory.facet import MemoryFacet, turn
-from kingslayer.clusters.systems.memory.replicas import Replicas
 from kingslayer.op import freeze
 
 
-class MemoryRegister(MemoryFacet[Replicas]):
+class MemoryRegister(MemoryFacet):
     """Registers through one node. Each method repeats `_do`, because benchmarks measure how fast this path is."""
 
     async def read(self, key: Any) -> Any:
         await turn()
         if self._replica.group is None:
             await self._served()
-        value = self._state.read(self._replica, _name(key))
+        value = self._replicas.read(self._replica, _name(key))
         await turn()
         if not self._node.running:
             await self._answered()
@@ -26,7 +28,7 @@ class MemoryRegister(MemoryFacet[Replicas]):
         await turn()
         if self._replica.group is None:
             await self._served()
-        self._state.write(self._replica, _name(key), value)
+        self._replicas.write(self._replica, _name(key), value)
         await turn()
         if not self._node.running:
             await self._answered()
@@ -35,7 +37,7 @@ class MemoryRegister(MemoryFacet[Replicas]):
         await turn()
         if self._replica.group is None:
             await self._served()
-        self._state.cas(self._replica, _name(key), old, new)
+        self._replicas.cas(self._replica, _name(key), old, new)
         await turn()
         if not self._node.running:
             await self._answered()

@@ -1,4 +1,4 @@
-"""The servers of the system `memory`: registers that a leader replicates, without any waiting.
+"""The servers of the system `memory`: a leader replicates registers and a state machine, without any waiting.
 
 A leader and the nodes that are connected to it form a *group*. A group serves only while it has a majority of all
 nodes. Whenever a link or a node changes, the groups are formed again:
@@ -9,15 +9,23 @@ nodes. Whenever a link or a node changes, the groups are formed again:
 
 An operation changes every copy of the group at one instant. Any two majorities share a node. So there is one group at a
 time, and its leader's copy has every write that took effect: the registers are linearizable.
+
+All other services are in the state machine. The nodes of a group share one machine, so a command is applied only once.
+Nodes that drop out of the group keep a snapshot of it.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Sequence
+from itertools import count
 from random import Random
 from typing import Any
 
 from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
+from kingslayer.clusters.systems.coordinator.raft.members import founded
+from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.errors import Definite
 from kingslayer.op import freeze
 from kingslayer.protocols import NodeStatus
@@ -35,9 +43,11 @@ class Group:
 
 
 class Replica:
-    """The state of one node: on its disk the data and the term, in its memory the role, the leader and the group."""
+    """The state of one node: on its disk the data, the machine and the term; in its memory role, leader and group."""
 
-    __slots__ = ("data", "group", "leader", "node", "revision", "role", "synced", "term")
+    __slots__ = ("data", "group", "leader", "machine", "node", "revision", "role", "synced", "term")
+
+    machine: Machine
 
     def __init__(self, node: MemoryNode) -> None:
         self.node = node
@@ -72,6 +82,10 @@ class Replicas:
     Args:
         nodes: the nodes of one network.
         random: decides who is elected if several nodes could be.
+
+    Attributes:
+        numbers: for requests to the machine.
+        outcomes: of the requests whose clients still wait, by their numbers. None: there is no outcome yet.
     """
 
     def __init__(self, nodes: Sequence[MemoryNode], random: Random) -> None:
@@ -81,6 +95,15 @@ class Replicas:
         self._term = 0  # of the last election: each term has one leader, so `newness` tells copies apart
         self._replicas = {node.name: Replica(node) for node in nodes}
         self.network.watcher = self.regroup
+        self.numbers = count()
+        self.outcomes: dict[int, Outcome | None] = {}
+        self.install(Machine(random))
+
+    def install(self, machine: Machine) -> None:
+        """Give all nodes a new machine, before they start."""
+        machine.members.now = founded(self._replicas)
+        for replica in self.all:
+            replica.machine = machine
 
     def __getitem__(self, name: str) -> Replica:
         return self._replicas[name]
@@ -113,6 +136,26 @@ class Replicas:
             raise Definite("the value differs", observed=value)
         self.write(replica, key, new)
 
+    def apply(self, replica: Replica, *requests: Sequence[Any]) -> Machine:
+        """Bring the group's machine to the time of the event loop, apply the requests, and return the machine."""
+        machine, digest = replica.machine, replica.machine.digest
+        machine.asked = replica
+        results = machine.apply(round(asyncio.get_running_loop().time() * 1e6), requests)
+        if results or machine.digest != digest:
+            if (change := machine.members.next_change) is not None:
+                results += machine.configure(machine.members.now.after(change))
+            for number, outcome in results:
+                if number in self.outcomes:
+                    self.outcomes[number] = outcome
+            machine.keys.take_new()  # watches poll, so nobody else empties this list
+            assert replica.group is not None
+            self.count_entry(replica.group)
+        return machine
+
+    def count_entry(self, group: Group) -> None:
+        """Note that the group's machine has changed."""
+        group.revision += 1
+
     def regroup(self) -> None:
         """Form the groups again, after a link or a node has changed."""
         for replica in self.all:
@@ -134,7 +177,7 @@ class Replicas:
             return
         members = [replica for replica in linked if replica.group is None]
         if len(members) >= self.quorum:
-            _form(leader, members)
+            self._form(leader, members)
 
     def _campaign(self, candidate: Replica, free: Sequence[Replica]) -> None:
         """Elect a node if it has a majority of votes; if not, it knows no leader."""
@@ -146,19 +189,23 @@ class Replicas:
         self._term += 1
         candidate.term = self._term
         candidate.node.note(f"term {candidate.term}: elected by {' '.join(voter.node.name for voter in votes)}")
-        _form(candidate, members)
+        self._form(candidate, members)
 
-
-def _form(leader: Replica, members: Sequence[Replica]) -> None:
-    """Copy the leader's data to every member, and form the group."""
-    for member in members:
-        if member.newness != leader.newness:
-            member.data = dict(leader.data)
-            member.revision = leader.revision
-            member.synced = leader.synced
-    group = Group(leader, members)
-    for member in members:
-        member.term = member.synced = leader.term
-        member.role = "leader" if member is leader else "follower"
-        member.leader = leader.node.name
-        member.group = group
+    def _form(self, leader: Replica, members: Sequence[Replica]) -> None:
+        """Copy the leader's data to every member, and form the group."""
+        for member in members:
+            if member.newness != leader.newness:
+                member.data = dict(leader.data)
+                member.revision = leader.revision
+                member.synced = leader.synced
+        group = Group(leader, members)
+        for member in members:
+            member.term = member.synced = leader.term
+            member.role = "leader" if member is leader else "follower"
+            member.leader = leader.node.name
+            member.group = group
+            member.machine = leader.machine
+        if behind := [one for one in self.all if one.machine is leader.machine and one.group is not group]:
+            snapshot = leader.machine.copy()
+            for replica in behind:
+                replica.machine = snapshot

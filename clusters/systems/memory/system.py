@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -11,18 +11,20 @@ from types import MappingProxyType
 from typing import Any, ClassVar, Final
 
 from kingslayer.clusters.backends.memory import MemoryNode
-from kingslayer.clusters.systems.memory.bugs import BUGS, summary
-from kingslayer.clusters.systems.memory.bugs.nodes import NODE_BUGS
-from kingslayer.clusters.systems.memory.election import Elections, MemoryElection
-from kingslayer.clusters.systems.memory.keyspace import Keyspaces, MemoryKeyspace
-from kingslayer.clusters.systems.memory.leases import Leases, MemoryLeases
-from kingslayer.clusters.systems.memory.lock import Locks, MemoryLock
-from kingslayer.clusters.systems.memory.membership import Memberships, MemoryMembership
+from kingslayer.clusters.systems.memory.bugs import BUGS, BUGS_BY_FACET, summary
+from kingslayer.clusters.systems.memory.clients import (
+    MemoryElection,
+    MemoryKeyspace,
+    MemoryLeases,
+    MemoryLock,
+    MemoryTasks,
+    MemoryTransactions,
+    MemoryWatch,
+)
+from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.clusters.systems.memory.membership import MemoryMembership
 from kingslayer.clusters.systems.memory.register import MemoryRegister
 from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.clusters.systems.memory.tasks import MemoryTasks, TaskService
-from kingslayer.clusters.systems.memory.transactions import MemoryTransactions, Transactions
-from kingslayer.clusters.systems.memory.watch import MemoryWatch, Watches
 from kingslayer.clusters.systems.shared.choices import choose_version
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.facets import Facet
@@ -31,21 +33,18 @@ from kingslayer.protocols import FacetFactory, Node, NodeDigest, NodeStatus
 ARGV = ("memory-register",)
 """The command that the nodes' logs show."""
 
-PARTS: Final[Mapping[str, tuple[Any, Any]]] = {
-    "register": (Replicas, MemoryRegister),
-    "lock": (Locks, MemoryLock),
-    "election": (Elections, MemoryElection),
-    "tasks": (TaskService, MemoryTasks),
-    "watch": (Watches, MemoryWatch),
-    "leases": (Leases, MemoryLeases),
-    "membership": (Memberships, MemoryMembership),
-    "transactions": (Transactions, MemoryTransactions),
-    "keyspace": (Keyspaces, MemoryKeyspace),
+FACETS: Final[Mapping[str, Callable[[Replicas, Replica], Facet]]] = {
+    "register": MemoryRegister,
+    "lock": MemoryLock,
+    "election": MemoryElection,
+    "tasks": MemoryTasks,
+    "watch": MemoryWatch,
+    "leases": MemoryLeases,
+    "membership": MemoryMembership,
+    "transactions": MemoryTransactions,
+    "keyspace": MemoryKeyspace,
 }
-"""By facet, the class of its state, which all nodes share, and the class of a client on one node.
-
-The state of the registers is the replicas themselves. All other states are stored in the replicas.
-"""
+"""By facet, the class of a client on one node."""
 
 
 class Memory:
@@ -67,9 +66,7 @@ class Memory:
     options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS)}
     bugs: ClassVar[Mapping[str, str]] = {name: summary(bug) for name, bug in BUGS.items()}
     bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
-        name: [facet for facet, (state, _) in PARTS.items() if issubclass(bug, state)]
-        for name, bug in BUGS.items()
-        if name not in ("split-brain", *NODE_BUGS)
+        name: [facet] for facet, bugs in BUGS_BY_FACET.items() for name in bugs if name != "split-brain"
     }
     """The facets through which a bug can show. Bugs of the nodes themselves can show through all."""
     logs: Sequence[str] = ("server.log",)
@@ -81,11 +78,10 @@ class Memory:
         if bug and bug not in BUGS:
             raise UsageError(f"memory has no bug {bug!r}", f"choose one of {', '.join(BUGS)}")
         self.version = choose_version(version, self.versions, self.name)
-        self.facets: Mapping[str, FacetFactory] = {name: partial(self._facet, name) for name in PARTS}
+        self.facets: Mapping[str, FacetFactory] = {name: partial(self._facet, name) for name in FACETS}
         self._bug = BUGS[bug] if bug else object
         self._random = Random(f"memory {options.get('seed', 0)}")  # noqa: S311 (choices to replay, not secrets)
         self._replicas: Replicas | None = None
-        self._states: dict[str, Any] = {}
 
     async def install(self) -> Sequence[Path]:
         return ()
@@ -93,9 +89,7 @@ class Memory:
     async def boot(self, nodes: Sequence[Node]) -> None:
         machines = [in_memory(self.name, node) for node in nodes]
         replicas = self._replicas = self._class(Replicas)(machines, self._random)
-        self._states = {
-            name: replicas if state is Replicas else self._class(state)(replicas) for name, (state, _) in PARTS.items()
-        }
+        replicas.install(self._class(Machine)(self._random))
         for node in nodes:
             await self.start(node)
 
@@ -117,6 +111,7 @@ class Memory:
             raise ClusterError(f"{node.name} does not serve")
         state = [replica.synced, replica.group.revision]
         data = sorted(f"{key!r}: {value!r}" for key, value in replica.data.items())
+        data.append(str(replica.machine.digest))
         return NodeDigest(at=state, digest=hashlib.sha256("\n".join(data).encode()).hexdigest()[:16])
 
     def _replica(self, node: Node) -> Replica:
@@ -128,8 +123,8 @@ class Memory:
         return self._bug if issubclass(self._bug, correct) else correct
 
     def _facet(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
-        facet: Facet = PARTS[name][1](self._states[name], self._replica(node))
-        return facet
+        assert self._replicas is not None, "booted before it is used"
+        return FACETS[name](self._replicas, self._replica(node))
 
 
 def in_memory(system: str, node: Node) -> MemoryNode:

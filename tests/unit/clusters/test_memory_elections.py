@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend, MemoryNode
-from kingslayer.errors import Definite
+from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import ElectionEvent, Leadership
+from tests import virtual_time
 from tests.unit.clusters.memory_stage import turns
 
 TTL_S = 2.0
@@ -33,24 +34,25 @@ def wait(seconds: float) -> None:
     loop.moved_s += seconds
 
 
+async def on_three_nodes(scene: Callable[..., Awaitable[None]]) -> None:
+    """Run a scene with one client on each of three nodes."""
+    backend = MemoryBackend("test")
+    nodes = await backend.up(["n1", "n2", "n3"], [])
+    system = Memory()
+    await system.boot(nodes)
+    clients: list[Any] = [system.facets["election"](node, {}) for node in nodes]
+    await scene(clients, nodes)
+    await backend.down()
+
+
 def play(scene: Callable[..., Awaitable[None]]) -> None:
-    """Play a scene with one client on each of three nodes."""
-
-    async def main() -> None:
-        backend = MemoryBackend("test")
-        nodes = await backend.up(["n1", "n2", "n3"], [])
-        system = Memory()
-        await system.boot(nodes)
-        clients: list[Any] = [system.facets["election"](node, {}) for node in nodes]
-        await scene(clients, nodes)
-        await backend.down()
-
+    """Play a scene on a clock that it moves."""
     with asyncio.Runner(loop_factory=Clock) as runner:
-        runner.run(main())
+        runner.run(on_three_nodes(scene))
 
 
 def test_one_leads_after_the_other() -> None:
-    """Who campaigns while another leads waits; terms count the leaders; everybody is told the same."""
+    """Who campaigns while another leads waits; terms are revisions; everybody is told the same."""
 
     async def scene(clients: list[Any], _: list[MemoryNode]) -> None:
         one, two, three = clients
@@ -63,7 +65,7 @@ def test_one_leads_after_the_other() -> None:
         assert await one.resign("e", first)
         wait(1)
         second = await asyncio.wait_for(waiting, 5)
-        assert (first, second) == (Leadership("a", 1), Leadership("b", 2))
+        assert (first, second) == (Leadership("a", 1), Leadership("b", 3))
         assert not await one.resign("e", first)
         assert not await one.renew("e", first)
         assert await three.leader("e") == second
@@ -120,3 +122,19 @@ def test_a_node_that_is_cut_off_lets_its_clients_hang_and_a_dead_one_refuses() -
             await asyncio.wait_for(waiting, 5)
 
     play(scene)
+
+
+def test_a_campaign_in_the_queue_may_win_after_its_node_died() -> None:
+    """The outcome of a waiting campaign is unknown when its node dies, because the other nodes keep its place."""
+
+    async def scene(clients: list[Any], nodes: list[MemoryNode]) -> None:
+        first = await clients[1].campaign("e", "a", TTL_S)
+        waiting = asyncio.ensure_future(clients[0].campaign("e", "b", TTL_S))
+        await turns()
+        await nodes[0].signal(9)
+        await clients[1].resign("e", first)
+        with pytest.raises(Indefinite):
+            await waiting
+        assert await clients[1].leader("e") == Leadership("b", 3)
+
+    virtual_time.run(on_three_nodes(scene))

@@ -54,9 +54,9 @@ def play(scene: Scene, bug: str = "", seed: int = 0) -> None:
 
 
 async def one_holder(locks: list[Lock]) -> None:
-    """While a grant stands nobody else gets the lock; each grant has the next token."""
+    """While a grant stands nobody else gets the lock; each grant has its revision as its token."""
     one, two, _ = locks
-    for token in range(1, 200):
+    for token in range(1, 399, 2):  # a release has a revision, too
         grant = await one.try_acquire("l", TTL_S)
         assert grant.token == token
         with pytest.raises(Definite) as refused:
@@ -78,7 +78,7 @@ async def an_end_of_its_own(locks: list[Lock]) -> None:
     assert [await client.is_held(grant) for client in locks] == [False] * 3
     assert not await one.extend(grant, TTL_S)
     newer = await two.try_acquire("l", TTL_S)
-    assert (newer.token, await one.extend(grant, TTL_S), await one.release(grant)) == (2, False, False)
+    assert (newer.token, await one.extend(grant, TTL_S), await one.release(grant)) == (3, False, False)
     assert await follower.is_held(newer)
 
 
@@ -110,7 +110,7 @@ async def waits(locks: list[Lock]) -> None:
         await asyncio.sleep(0)
     assert not waiting.done()
     assert await locks[0].release(grant)
-    assert (await asyncio.wait_for(waiting, 5)).token == 2
+    assert (await asyncio.wait_for(waiting, 5)).token == 3
 
 
 SCENES = (one_holder, an_end_of_its_own, extended, outlives_its_leader, waits)

@@ -25,7 +25,7 @@ def test_members_come_and_go_and_every_node_knows() -> None:
         leader, follower, _ = clients
         first = await leader.join("s1", "s1")
         assert await names(follower) == [*NODES, "s1"]
-        with pytest.raises(Definite, match="a member already"):
+        with pytest.raises(Definite, match="member 4 has this address"):
             await follower.join("s1", "s1")
         assert await follower.leave("s1") == first.id
         assert await names(leader) == NODES

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.systems.memory.tasks import TaskService
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Claim, Task, TaskStatus
 from tests.unit.clusters.memory_stage import Stage, on_stage, turns
@@ -32,9 +31,9 @@ def on_tasks(story: Story) -> None:
 
     async def whole(stage: Stage) -> None:
         clock = Clock()
-        service: TaskService = stage.system._states["tasks"]
-        service.now_s = clock
-        await story(stage, client(stage, "n1"), clock)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(asyncio.get_running_loop(), "time", clock)
+            await story(stage, client(stage, "n1"), clock)
 
     on_stage(whole)
 
@@ -60,7 +59,7 @@ def test_a_claim_lives_for_its_timeout_and_then_somebody_else_gets_the_task() ->
         again = await client(stage, "n2").claim("w2", [])
         assert again == Claim("t", "w2", 2)
         for late in (tasks.complete(claim, 1), tasks.fail(claim, "late"), tasks.offer(claim, "w3")):
-            with pytest.raises(Definite, match="is not valid"):
+            with pytest.raises(Definite, match="the claim has ended"):
                 await late
         await tasks.complete(again, 7)
         assert await tasks.status("t") == TaskStatus("completed", 2, "w2", 7)
@@ -102,9 +101,9 @@ def test_the_best_fitting_task_comes_first() -> None:
         assert (await tasks.claim("w2", [])).task == "other"
         assert await tasks.status("late") == TaskStatus("failed")
         assert await tasks.status("none") is None
-        with pytest.raises(Definite, match="must not have task other"):
+        with pytest.raises(Definite, match="must not have the task"):
             await tasks.offer(Claim("other", "w2", 1), "w1")
-        with pytest.raises(Definite, match="task old exists already"):
+        with pytest.raises(Definite, match="there is a task with this id"):
             await tasks.submit(Task("old"))
 
     on_tasks(story)

@@ -1,7 +1,7 @@
 """Bugs of the system `memory` (`--option bug=NAME`). The harness must find each of them.
 
-A bug is a subclass that does one thing wrong. It replaces its base class. The first line of its docstring is what
-people read about it.
+A bug is a subclass of `Machine` or of `Replicas` that does one thing wrong. It replaces its base class. The first line
+of its docstring is what people read about it.
 """
 
 from __future__ import annotations
@@ -20,17 +20,20 @@ from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
 
+BUGS_BY_FACET: Final[Mapping[str, Mapping[str, type]]] = {
+    "register": REGISTER_BUGS,
+    "lock": LOCK_BUGS,
+    "election": ELECTION_BUGS,
+    "tasks": TASK_BUGS,
+    "watch": WATCH_BUGS,
+    "leases": LEASE_BUGS,
+    "membership": MEMBER_BUGS,
+    "transactions": TRANSACTION_BUGS,
+    "keyspace": KEYSPACE_BUGS,
+}
 BUGS: Final[Mapping[str, type]] = {
-    **REGISTER_BUGS,
-    **LOCK_BUGS,
-    **ELECTION_BUGS,
-    **TASK_BUGS,
-    **WATCH_BUGS,
-    **LEASE_BUGS,
-    **MEMBER_BUGS,
+    **{name: bug for bugs in BUGS_BY_FACET.values() for name, bug in bugs.items()},
     **NODE_BUGS,
-    **TRANSACTION_BUGS,
-    **KEYSPACE_BUGS,
 }
 
 

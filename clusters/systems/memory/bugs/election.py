@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict, deque
-from typing import Any, Final
+from collections.abc import Sequence
+from random import Random
+from typing import Final
 
-from kingslayer.clusters.systems.memory.election import Elections, leadership_of
-from kingslayer.clusters.systems.memory.holds import Hold
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.facets import Leadership
+from kingslayer.clusters.systems.coordinator.connection import path_of
+from kingslayer.clusters.systems.coordinator.machine.keys import Value
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.bugs.lock import DoubleGrant, EarlyExpiry, NeverExpires, OldTokens
+from kingslayer.clusters.systems.memory.machine import Machine, Query
 
 MISHAP: Final = 0.2
 """How often something goes wrong under the bugs that happen sometimes."""
@@ -17,105 +21,85 @@ LAG: Final = 3
 """How many leaders the followers lag behind under the bug stale-leader."""
 
 
-class SameTerm(Elections):
+class SameTerm(OldTokens):
     """Sometimes a new leader gets the term of the last one."""
 
-    def lead(self, replica: Replica, election: str, leadership: Leadership, ttl_s: float) -> Leadership:
-        if leadership.term > 1 and self.replicas.random.random() < MISHAP:
-            leadership = Leadership(leadership.id, leadership.term - 1)
-        return super().lead(replica, election, leadership, ttl_s)
+    def old_token(self, tokens: Sequence[int]) -> int | None:
+        return tokens[-1] if self.sometimes(MISHAP) else None
 
 
-class TermsRestart(Elections):
+class TermsRestart(OldTokens):
     """Sometimes the terms start again from the first one."""
 
-    def lead(self, replica: Replica, election: str, leadership: Leadership, ttl_s: float) -> Leadership:
-        if self.replicas.random.random() < MISHAP:
-            leadership = Leadership(leadership.id, 1)
-        return super().lead(replica, election, leadership, ttl_s)
+    def old_token(self, tokens: Sequence[int]) -> int | None:
+        return tokens[0] if self.sometimes(MISHAP) else None
 
 
-class Usurper(Elections):
+class Usurper(Machine):
     """When nobody leads, an observer may be told a leader that never campaigned."""
 
-    def look(self, replica: Replica, election: str) -> Leadership | None:
-        found = super().look(replica, election)
-        if found is None and self.replicas.random.random() < MISHAP:
-            return Leadership("usurper", self.last(replica, election).token + 1)
+    def answer(self, target: str, query: Query) -> Outcome:
+        found = query(self)
+        if found.status != DONE and self.sometimes(MISHAP):
+            return outcome(DONE, value="usurper", revision=self.keys.revision + 1)
         return found
 
 
-class StaleLeader(Elections):
+class _Past(Machine):
+    """Remembers the last leaders of each election, and the present one."""
+
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.past: dict[str, deque[Value]] = defaultdict(lambda: deque(maxlen=LAG + 1))
+
+    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+        self.past[path_of(key)].append(Value(text, self.keys.revision + 1, 0))
+        return super()._occupy(key, text, ttl)
+
+
+class StaleLeader(_Past):
     """Followers tell a leader of a few elections ago."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._past: dict[str, deque[Hold]] = defaultdict(lambda: deque(maxlen=LAG))
-
-    def keep(self, replica: Replica, key: Any, held: Hold) -> None:
-        if held.token != self.last(replica, key).token:
-            self._past[key].append(self.last(replica, key))
-        super().keep(replica, key, held)
-
-    def look(self, replica: Replica, election: str) -> Leadership | None:
-        if replica.role != "leader" and self._past[election]:
-            return leadership_of(self._past[election][0])
-        return super().look(replica, election)
+    def answer(self, target: str, query: Query) -> Outcome:
+        if self.asked.role != "leader" and (past := self.past[target]):
+            return outcome(DONE, value=json.loads(past[0].text), revision=past[0].revision)
+        return query(self)
 
 
-class WatchGoesBack(Elections):
+class WatchGoesBack(_Past):
     """Sometimes a watch is told an older leader after a newer one."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._known: dict[str, dict[int, Leadership]] = defaultdict(dict)
-
-    def told(self, replica: Replica, election: str, before: Leadership | None) -> Leadership | None:
-        now = super().told(replica, election, before)
-        if now is not None:
-            self._known[election][now.term] = now
-            older = self._known[election].get(now.term - 1)
-            if older is not None and now == before and self.replicas.random.random() < MISHAP:
-                return older
-        return now
+    def watched(self, key: str, before: Value | None) -> Value | None:
+        now, past = super().watched(key, before), self.past[path_of(key)]
+        return past[-2] if now and now == before and len(past) > 1 and self.sometimes(MISHAP) else now
 
 
-class ResignIgnored(Elections):
+class ResignIgnored(Machine):
     """A resignation is acknowledged, but the leader goes on leading until its time is over."""
 
-    def resign(self, replica: Replica, election: str, leadership: Leadership) -> bool:
-        return self.leader(replica, election) == leadership
+    def _revoke(self, lease: int) -> Outcome:
+        return outcome(DONE) if lease in self.leases.all else super()._revoke(lease)
 
 
-class ShortLived(Elections):
+class ShortLived(EarlyExpiry):
     """A leadership ends after half of its time to live."""
 
-    def lead(self, replica: Replica, election: str, leadership: Leadership, ttl_s: float) -> Leadership:
-        return super().lead(replica, election, leadership, ttl_s / 2)
 
-
-class TwoAtOnce(Elections):
+class TwoAtOnce(DoubleGrant):
     """Sometimes a candidate is elected although another one leads."""
 
-    def elect(self, replica: Replica, election: str, candidate: str, ttl_s: float) -> Leadership | None:
-        if self.replicas.random.random() < MISHAP:
-            return self.lead(replica, election, Leadership(candidate, self.last(replica, election).token + 1), ttl_s)
-        return super().elect(replica, election, candidate, ttl_s)
+    mishap = MISHAP
 
 
-class RenewIgnored(Elections):
+class RenewIgnored(Machine):
     """A renewal is acknowledged, but the leadership does not live any longer."""
 
-    def renew(self, replica: Replica, election: str, leadership: Leadership) -> bool:
-        return self.leader(replica, election) == leadership
+    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+        return outcome(DONE) if lease in self.leases.all else super()._renew(lease, ttl)
 
 
-class NeverEnds(Elections):
+class NeverEnds(NeverExpires):
     """A leadership ends only when its leader resigns."""
-
-    def valid(self, replica: Replica, key: Any, token: int) -> bool:
-        last = self.last(replica, key)
-        return last.token == token and last.until_s > 0
 
 
 ELECTION_BUGS: Final = {

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Final
+from random import Random
+from typing import Any, Final
 
-from kingslayer.clusters.systems.memory.keyspace import Keys, Keyspaces
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.facets import Compare, Delete, Entry, Part, Range
+from kingslayer.clusters.systems.coordinator.machine.keys import Value
+from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
+from kingslayer.clusters.systems.coordinator.machine.state import State
+from kingslayer.clusters.systems.coordinator.raft.members import Configuration
+from kingslayer.clusters.systems.memory.machine import Machine
 
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""
@@ -16,54 +19,67 @@ PAST: Final = 5
 """So many of the last states are remembered."""
 
 
-class _Keyspaces(Keyspaces):
-    """The base of the bugs."""
+class _Past(Machine):
+    """Remembers snapshots of the last states."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self.past = deque([Keys()], maxlen=PAST)
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.past = deque([self.dump()], maxlen=PAST)
 
-    def write(self, replica: Replica, keys: Keys) -> None:
-        self.past.append(keys)
-        super().write(replica, keys)
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+        before = self.keys.revision
+        result = super()._commit(parts)
+        if self.keys.revision != before:
+            self.keys.drop_before(self.keys.revision)  # this keeps the snapshots small
+            self.past.append(self.dump())
+        return result
 
-    def is_wrong(self) -> bool:
-        return self.replicas.random.random() < MISHAP
+
+def _loaded(snapshot: bytes) -> State:
+    state = State()
+    state.load(snapshot, Configuration())
+    return state
 
 
-class StaleRanges(_Keyspaces):
+def _commit_on(snapshot: bytes, parts: Sequence[Sequence[Any]]) -> Outcome:
+    """Return the outcome of a transaction on a snapshot."""
+    state = _loaded(snapshot)
+    _, result = state.apply(state.time, [(0, "commit", parts)])[-1]
+    assert result is not None
+    return result
+
+
+class StaleRanges(_Past):
     """Sometimes a transaction that only reads gets the keys of an old revision."""
 
-    def read(self, replica: Replica, parts: Sequence[Part]) -> Keys:
-        is_old = self.is_wrong() and all(isinstance(part, Range) for part in parts)
-        return self.past[0] if is_old else super().read(replica, parts)
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+        is_old = self.sometimes(MISHAP) and all(part[0] == "range" for part in parts)
+        return _commit_on(self.past[0], parts) if is_old else super()._commit(parts)
 
 
-class TornRanges(_Keyspaces):
+class TornRanges(_Past):
     """Sometimes the keys of a range are read at two moments."""
 
-    def seen(self, keys: Keys, part: Range | Delete) -> Sequence[Entry]:
-        found, old = super().seen(keys, part), super().seen(self.past[0], part)
-        if isinstance(part, Delete) or not self.is_wrong():
+    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, Value]]:
+        found = super()._seen(part, first, end)
+        if part == "delete" or not self.sometimes(MISHAP):
             return found
-        middle = max(part.first, found[len(found) // 2].key) if found else part.end
-        return [*(entry for entry in old if entry.key < middle), *(entry for entry in found if entry.key >= middle)]
+        middle = found[len(found) // 2][0] if found else end
+        return _loaded(self.past[0]).keys.between(first, middle) + self.keys.between(middle, end)
 
 
-class LostPuts(_Keyspaces):
+class LostPuts(_Past):
     """Sometimes an acknowledged transaction has changed nothing."""
 
-    def write(self, replica: Replica, keys: Keys) -> None:
-        if not self.is_wrong():
-            super().write(replica, keys)
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+        return _commit_on(self.dump(), parts) if self.sometimes(MISHAP) else super()._commit(parts)
 
 
-class UncheckedCompares(_Keyspaces):
+class UncheckedCompares(Machine):
     """Sometimes a transaction succeeds although a key has changed since."""
 
-    def compare(self, keys: Keys, part: Compare) -> None:
-        if not self.is_wrong():
-            super().compare(keys, part)
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+        return super()._commit([part for part in parts if part[0] != "if" or not self.sometimes(MISHAP)])
 
 
 KEYSPACE_BUGS: Final = {

@@ -2,92 +2,111 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from random import Random
+from typing import Final
 
-from kingslayer.clusters.systems.memory.holds import Hold
-from kingslayer.clusters.systems.memory.leases import Leases
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.facets import Lease
+from kingslayer.clusters.systems.coordinator.machine.leases import Leases
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.machine import Machine
 
 
-class EndsEarly(Leases):
+class Ended(Machine):
+    """The base of bugs that remember ended leases.
+
+    Attributes:
+        ended: by lease, its time to live and the values of its keys.
+        revoked: the leases that ended before their time was over.
+    """
+
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.ended: dict[int, tuple[int, dict[str, str]]] = {}
+        self.revoked: set[int] = set()
+
+    def _end(self, lease: int) -> None:
+        found = self.leases.all[lease]
+        self.ended[lease] = found.ttl, {key: self._read(key) for key in found.keys}
+        if self.time < found.end:
+            self.revoked.add(lease)
+        super()._end(lease)
+
+
+class EndsEarly(Machine):
     """A renewed lease lives for half of its time to live."""
 
-    def keep_alive(self, replica: Replica, lease: int) -> bool:
-        kept = super().keep_alive(replica, lease)
-        if kept:
-            last = self.last(replica, lease)
-            self.keep(replica, lease, last._replace(until_s=self.now_s() + last.ttl_s / 2))
-        return kept
+    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+        result = super()._renew(lease, ttl)
+        self.halve(lease)
+        return result
+
+    def halve(self, lease: int) -> None:
+        """Let a valid lease end half of its time to live from now."""
+        if found := self.leases.get(lease):
+            self.leases.renew(lease, self.time - found.ttl // 2)
 
 
-class NeverEnds(Leases):
+class _Endless(Leases):
+    def next_ended(self, now: int) -> None:
+        return None
+
+
+class NeverEnds(Machine):
     """A lease ends only when it is revoked."""
 
-    def valid(self, replica: Replica, key: Any, token: int) -> bool:
-        return self.last(replica, key).until_s > 0
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.leases = _Endless()
 
 
-class FollowersForget(Leases):
+class FollowersForget(Machine):
     """A renewal through a follower is acknowledged, but has no effect."""
 
-    def keep_alive(self, replica: Replica, lease: int) -> bool:
-        return super().keep_alive(replica, lease) if replica.role == "leader" else self.valid(replica, lease, lease)
+    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+        is_lost = self.asked.role != "leader" and lease in self.leases.all
+        return outcome(DONE) if is_lost else super()._renew(lease, ttl)
 
 
-class LeaderForgets(Leases):
+class LeaderForgets(Machine):
     """A new leader knows when the leases were granted, but not that they were renewed."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._granted: dict[int, Hold] = {}
-        self._renewed_in: dict[int, int] = {}
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._granted: dict[int, int] = {}
+        self._term = 0
 
-    def grant(self, replica: Replica, ttl_s: float) -> Lease:
-        lease = super().grant(replica, ttl_s)
-        self._granted[lease.id] = self.last(replica, lease.id)
-        return lease
+    def _grant(self, ttl: int) -> Outcome:
+        self._granted[self.keys.revision + 1] = self.time
+        return super()._grant(ttl)
 
-    def keep_alive(self, replica: Replica, lease: int) -> bool:
-        kept = super().keep_alive(replica, lease)
-        if kept:
-            self._renewed_in[lease] = replica.term
-        return kept
-
-    def valid(self, replica: Replica, key: Any, token: int) -> bool:
-        valid = super().valid(replica, key, token)
-        if self._renewed_in.get(token, replica.term) == replica.term:
-            return valid
-        return valid and self.now_s() < self._granted[token].until_s
+    def _end_what_is_due(self) -> None:
+        if self._term != self.asked.term:
+            self._term = self.asked.term
+            for lease in self.leases.all.keys() & self._granted.keys():
+                self.leases.renew(lease, self._granted[lease])
+        super()._end_what_is_due()
 
 
-class RevokeKeepsKeys(Leases):
+class RevokeKeepsKeys(Machine):
     """The keys of a revoked lease exist until its time to live is over."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._revoked: dict[int, float] = {}
-
-    def revoke(self, replica: Replica, lease: int) -> bool:
-        until_s = self.last(replica, lease).until_s
-        revoked = super().revoke(replica, lease)
-        if revoked:
-            self._revoked[lease] = until_s
-        return revoked
-
-    def read(self, replica: Replica, key: str) -> Any:
-        value, lease = self.attached(replica, key)
-        return value if self.now_s() < self._revoked.get(lease, 0) else super().read(replica, key)
+    def _revoke(self, lease: int) -> Outcome:
+        if found := self.leases.get(lease):  # the keys move to a lease that no client knows
+            self.leases.grant(-lease, found.end - self.time, self.time)
+            for key in list(found.keys):
+                self._set(key, self._read(key), -lease, None)
+        return super()._revoke(lease)
 
 
-class Revives(Leases):
+class Revives(Ended):
     """A renewal that comes too late brings a lease and its keys back."""
 
-    def keep_alive(self, replica: Replica, lease: int) -> bool:
-        ttl_s = self.last(replica, lease).ttl_s
-        if ttl_s:
-            self.hold(replica, lease, lease, ttl_s)
-        return bool(ttl_s)
+    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+        if lease in self.ended:
+            old_ttl, values = self.ended.pop(lease)
+            self.leases.grant(lease, old_ttl, self.time)
+            for key, text in values.items():
+                self._set(key, text, lease, None)
+        return super()._renew(lease, ttl)
 
 
 LEASE_BUGS: Final = {

@@ -2,120 +2,129 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Sequence
+from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.memory.holds import Hold
-from kingslayer.clusters.systems.memory.lock import Locks
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.errors import Definite
-from kingslayer.facets import Grant
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.bugs.leases import Ended, EndsEarly, NeverEnds, Revives
+from kingslayer.clusters.systems.memory.machine import Machine, Query
 
 MISHAP: Final = 0.05
 """How often a held lock is granted again under the bug lock-double-grant."""
 
 
-class DoubleGrant(Locks):
+class OldTokens(Ended):
+    """The base of bugs that give out a token or a term again."""
+
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._tokens: dict[str, list[int]] = defaultdict(list)
+
+    def old_token(self, tokens: Sequence[int]) -> int | None:
+        """Return which of a key's earlier tokens its next holder gets; None: a new one."""
+        raise NotImplementedError
+
+    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+        tokens, new = self._tokens[key], self.keys.revision + 1
+        token = (self.old_token(tokens) if tokens else None) or new
+        tokens.append(token)
+        self.revoked.discard(token)
+        self.keys.revision = token - 1  # the next revision becomes the token
+        result = super()._occupy(key, text, ttl)
+        self.keys.revision = new
+        return result
+
+
+class DoubleGrant(Machine):
     """Sometimes a lock is granted although another client holds it."""
 
-    def take(self, replica: Replica, key: str, ttl_s: float) -> Grant:
-        try:
-            return super().take(replica, key, ttl_s)
-        except Definite:
-            if self.replicas.random.random() >= MISHAP:
-                raise
-            return self.grant(replica, key, self.last(replica, key).token + 1, ttl_s)
+    mishap = MISHAP
+
+    def _take(self, key: str, text: str, ttl: int, wait: int) -> Outcome | None:
+        return self._occupy(key, text, ttl) if self.sometimes(self.mishap) else super()._take(key, text, ttl, wait)
 
 
-class ForgottenExtends(Locks):
+class ForgottenExtends(Machine):
     """A client that wants a lock sees the end of its first TTL, and not its extensions."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._first_s: dict[tuple[str, int], float] = {}
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._first_end: dict[str, int] = {}
 
-    def grant(self, replica: Replica, key: str, token: int, ttl_s: float) -> Grant:
-        self._first_s[key, token] = self.now_s() + ttl_s
-        return super().grant(replica, key, token, ttl_s)
+    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+        self._first_end[key] = self.time + ttl
+        return super()._occupy(key, text, ttl)
 
-    def take(self, replica: Replica, key: str, ttl_s: float) -> Grant:
-        last = self.last(replica, key)
-        if self.now_s() >= self._first_s.get((key, last.token), 0):
-            return self.grant(replica, key, last.token + 1, ttl_s)
-        return super().take(replica, key, ttl_s)
+    def _take(self, key: str, text: str, ttl: int, wait: int) -> Outcome | None:
+        if key in self._first_end and self.time >= self._first_end[key]:
+            return self._occupy(key, text, ttl)
+        return super()._take(key, text, ttl, wait)
 
 
-class TokensGoBack(Locks):
+class TokensGoBack(OldTokens):
     """After a release, the lock's tokens start again from the first one."""
 
-    def release(self, replica: Replica, grant: Grant) -> bool:
-        released = super().release(replica, grant)
-        if released:
-            self.keep(replica, grant.key, Hold())
-        return released
+    def old_token(self, tokens: Sequence[int]) -> int | None:
+        return tokens[0] if tokens[-1] in self.revoked else None
 
 
-class TokenReused(Locks):
+class TokenReused(OldTokens):
     """A client that takes over an expired lock gets the token of the client before."""
 
-    def take(self, replica: Replica, key: str, ttl_s: float) -> Grant:
-        last = self.last(replica, key)
-        if 0 < last.until_s <= self.now_s():
-            return self.grant(replica, key, last.token, ttl_s)
-        return super().take(replica, key, ttl_s)
+    def old_token(self, tokens: Sequence[int]) -> int | None:
+        return None if tokens[-1] in self.revoked else tokens[-1]
 
 
-class Revived(Locks):
+class Revived(Revives):
     """A client that extends a lost lock gets it back, whoever holds it now."""
 
-    def extend(self, replica: Replica, grant: Grant, ttl_s: float) -> bool:
-        self.grant(replica, grant.key, grant.id, ttl_s)
-        return True
 
-
-class ForeignRelease(Locks):
+class ForeignRelease(Ended):
     """A release frees the lock, whoever holds it."""
 
-    def release(self, replica: Replica, grant: Grant) -> bool:
-        self.keep(replica, grant.key, Hold(self.last(replica, grant.key).token))
-        return True
+    def _revoke(self, lease: int) -> Outcome:
+        if lease not in self.ended:
+            return super()._revoke(lease)
+        for key in self.ended[lease][1]:
+            if holder := self.keys.get(key):
+                self._end(holder.lease)
+        return outcome(DONE)
 
 
-class EarlyExpiry(Locks):
+class EarlyExpiry(EndsEarly):
     """A lock ends after half of its TTL."""
 
-    def keep(self, replica: Replica, key: str, held: Hold) -> None:
-        left_s = max(0.0, held.until_s - self.now_s())
-        super().keep(replica, key, held._replace(until_s=held.until_s - left_s / 2))
+    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+        result = super()._occupy(key, text, ttl)
+        self.halve(self.keys.revision)
+        return result
 
 
-class NeverExpires(Locks):
+class NeverExpires(NeverEnds):
     """A lock ends only when it is released."""
 
-    def keep(self, replica: Replica, key: str, held: Hold) -> None:
-        super().keep(replica, key, held._replace(until_s=float("inf")) if held.until_s else held)
 
-
-class LostWithLeader(Locks):
+class LostWithLeader(Machine):
     """A new leader does not know the locks that the last one granted."""
 
-    def last(self, replica: Replica, key: str) -> Hold:
-        last = super().last(replica, key)
-        granted: int = self.replicas.read(replica, ("lock term", key)) or 0
-        return last if granted == replica.term else last._replace(until_s=0.0)
+    _term = 0
 
-    def keep(self, replica: Replica, key: str, held: Hold) -> None:
-        super().keep(replica, key, held)
-        self.replicas.write(replica, ("lock term", key), replica.term)
+    def _end_what_is_due(self) -> None:
+        super()._end_what_is_due()
+        if self._term != self.asked.term:
+            self._term = self.asked.term
+            for lease in list(self.leases.all):
+                self._end(lease)
 
 
-class BlindIsHeld(Locks):
+class BlindIsHeld(Ended):
     """A follower says that a grant is valid until the lock is released, although its TTL is over."""
 
-    def is_held(self, replica: Replica, grant: Grant) -> bool:
-        if replica.role == "leader":
-            return super().is_held(replica, grant)
-        last = self.last(replica, grant.key)
-        return last.until_s > 0 or last.token != grant.token
+    def answer(self, target: str, query: Query) -> Outcome:
+        is_blind = self.asked.role != "leader" and target.startswith("/leases/")
+        return outcome(DONE) if is_blind and int(target.removeprefix("/leases/")) not in self.revoked else query(self)
 
 
 LOCK_BUGS: Final = {

@@ -3,116 +3,101 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Collection
+from random import Random
 from typing import Final
 
-import msgspec
-
-from kingslayer.clusters.systems.memory.membership import Members, Memberships
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.clusters.systems.coordinator.machine.state import Results
+from kingslayer.clusters.systems.coordinator.raft.members import Configuration
+from kingslayer.clusters.systems.memory.machine import Machine, members_of
 from kingslayer.facets import Member
 
 MISHAP: Final = 0.2
 """How often something goes wrong under the bugs that happen sometimes."""
 
 
-class _Past(Memberships):
+class _Past(Machine):
     """Remembers the last lists of members."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self.past: deque[Members] = deque(maxlen=3)
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.past: deque[Configuration] = deque(maxlen=3)
 
-    def keep(self, replica: Replica, members: Members) -> None:
-        self.past.append(self.now(replica))
-        super().keep(replica, members)
+    def configure(self, configuration: Configuration) -> Results:
+        self.past.append(self.members.now)
+        results = super().configure(configuration)
+        if self.sometimes(MISHAP):
+            self.members.now = self.kept(self.past[-1], configuration)
+        return results
+
+    def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        """Return what is stored when a change goes wrong."""
+        return new
 
 
 class StaleMembers(_Past):
     """Followers return the members from a copy that lags by a few changes."""
 
-    def told(self, replica: Replica) -> Members:
-        return self.past[0] if self.past and replica.role != "leader" else super().told(replica)
+    def listed(self) -> list[Member]:
+        return members_of(self.past[0]) if self.past and self.asked.role != "leader" else super().listed()
 
 
 class ViewGoesBack(_Past):
     """Sometimes a node returns an older list of members than before."""
 
-    def seen(self, replica: Replica) -> Members:
-        return self.past[-1] if self.past and self.replicas.random.random() < MISHAP else super().seen(replica)
+    def health(self, near: Collection[str]) -> list[Member]:
+        return members_of(self.past[-1]) if self.past and self.sometimes(MISHAP) else super().health(near)
 
 
-class JoinLost(Memberships):
+class JoinLost(_Past):
     """Sometimes a join is acknowledged, but has no effect."""
 
-    def join(self, replica: Replica, name: str) -> Member:
-        before = self.now(replica)
-        member = super().join(replica, name)
-        if self.replicas.random.random() < MISHAP:
-            self.keep(replica, before)
-        return member
+    def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        return Configuration(new.last_id, old.members) if len(new.members) > len(old.members) else new
 
 
-class LeaveLost(Memberships):
+class LeaveLost(_Past):
     """Sometimes a leave is acknowledged, but has no effect."""
 
-    def leave(self, replica: Replica, name: str) -> int:
-        before = self.now(replica)
-        left = super().leave(replica, name)
-        if self.replicas.random.random() < MISHAP:
-            self.keep(replica, before)
-        return left
+    def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        return old if len(new.members) < len(old.members) else new
 
 
-class Zombies(Memberships):
+class Zombies(_Past):
     """Sometimes a member that has left comes back with the next change."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._left: Members = ()
-
-    def leave(self, replica: Replica, name: str) -> int:
-        self._left = tuple(each for each in self.now(replica) if each.name == name)
-        return super().leave(replica, name)
-
-    def join(self, replica: Replica, name: str) -> Member:
-        member = super().join(replica, name)
-        if self.replicas.random.random() < MISHAP:
-            self.keep(replica, (*self.now(replica), *self._left))
-        return member
+    def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        left = {number: one for past in self.past for number, one in past.members.items() if old.had(number)}
+        return Configuration(new.last_id, {**new.members, **left})
 
 
-class InventedMember(Memberships):
+class InventedMember(Machine):
     """Sometimes the list has a member that nobody has ever added."""
 
-    def told(self, replica: Replica) -> Members:
-        invented = self.replicas.random.random() < MISHAP / 10
-        return (*super().told(replica), *([Member(0, "n0")] if invented else []))
+    def listed(self) -> list[Member]:
+        return super().listed() + ([Member(0, "n0")] if self.sometimes(MISHAP / 10) else [])
 
 
-class ReusedId(Memberships):
+class ReusedId(_Past):
     """Sometimes a new member gets the id of the last one."""
 
-    def next_id(self, replica: Replica) -> int:
-        if self.replicas.random.random() < MISHAP:
-            return max(super().next_id(replica) - 1, len(self._first) + 1)
-        return super().next_id(replica)
+    def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        return Configuration(new.last_id - 1, new.members) if new.had(new.last_id) else new
 
 
 class TornList(_Past):
     """Sometimes a follower leaves a member out of the list, although it has not left."""
 
-    def told(self, replica: Replica) -> Members:
-        members = super().told(replica)
-        if replica.role != "leader" and self.past and self.replicas.random.random() < MISHAP / 10:
-            return members[1:]
-        return members
+    def listed(self) -> list[Member]:
+        members = super().listed()
+        return members[1:] if self.asked.role != "leader" and self.past and self.sometimes(MISHAP / 10) else members
 
 
-class HealthyGhost(Memberships):
+class HealthyGhost(Machine):
     """A member that has never run is reported as healthy."""
 
-    def seen(self, replica: Replica) -> Members:
-        return tuple(msgspec.structs.replace(each, healthy=True) for each in super().seen(replica))
+    def health(self, near: Collection[str]) -> list[Member]:
+        return super().health([member.name for member in self.listed()])
 
 
 MEMBER_BUGS: Final = {

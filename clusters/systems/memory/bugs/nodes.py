@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import Group, Replica, Replicas
 
 MISHAP: Final = 0.2
 """How often a replica skips an entry."""
@@ -43,6 +43,11 @@ class SkippedEntry(Replicas):
         if careless is not None and before is not None:
             careless.clear()
             careless.update(before)
+
+    def count_entry(self, group: Group) -> None:
+        super().count_entry(group)
+        if self.random.random() < MISHAP:  # the nodes share their machine, so only the digest of one can differ
+            self.random.choice(group.copies)["skipped entry"] = group.revision
 
 
 class Panics(Replicas):

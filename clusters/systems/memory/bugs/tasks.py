@@ -2,165 +2,160 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from random import Random
 from typing import Any, Final
+from zlib import crc32
 
-import msgspec
-
-from kingslayer.clusters.systems.memory.replicas import Replica
-from kingslayer.clusters.systems.memory.tasks import Record, TaskService
-from kingslayer.errors import Definite
-from kingslayer.facets import Claim, Task, TaskStatus
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.coordinator.machine.tasks import COMPLETED, SUBMITTED, Task, Tasks
+from kingslayer.clusters.systems.memory.machine import Machine, Query
 
 MISHAP: Final = 0.02
 """How often something goes wrong under the bugs that happen sometimes."""
 
 
-class EagerTimeouts(TaskService):
+class EagerTimeouts(Machine):
     """Claims end after half of their timeout."""
 
-    def grant(self, replica: Replica, record: Record, worker: str, *, claims: int) -> Claim:
-        claim = super().grant(replica, record, worker, claims=claims)
-        kept = self.record(replica, claim.task)
-        if kept is not None:
-            half_s = kept.until_s - kept.task.timeout_s / 2
-            self.write(replica, msgspec.structs.replace(kept, until_s=half_s))
-        return claim
+    def _give(self, task: Task, worker: str) -> Outcome:
+        result = super()._give(task, worker)
+        task.end -= task.wanted["timeout"] // 2
+        return result
 
 
-class EndlessClaims(TaskService):
+class EndlessClaims(Machine):
     """A claim never ends by itself, so the tasks of a dead worker are never finished."""
 
-    def stands(self, record: Record) -> bool:
-        return record.state == "claimed"
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+        return super()._submit(name, {**wanted, "timeout": 1 << 62}, last)
 
 
-class DoubleClaims(TaskService):
+class DoubleClaims(Machine):
     """Sometimes a task is claimed although another worker holds it."""
 
-    def claimable(self, record: Record) -> bool:
-        return super().claimable(record) or (record.state == "claimed" and self.random.random() < MISHAP)
+    def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> Outcome:
+        for task in self.tasks.open() if name is None else ():
+            if task.is_held(self.time) and task.fits(worker, capabilities) and self.sometimes(MISHAP):
+                return self._give(task, worker)
+        return super()._claim(worker, capabilities, name, now)
 
 
-class ReusedEpochs(TaskService):
+class ReusedEpochs(Machine):
     """When a task is claimed again after a failure, it gets the epoch of the last claim."""
 
-    def next_epoch(self, replica: Replica, record: Record) -> int:
-        again = record.state == "submitted" and record.epoch > 0
-        return record.epoch if again else super().next_epoch(replica, record)
+    def _give(self, task: Task, worker: str) -> Outcome:
+        if task.state == SUBMITTED and task.epoch > 0:
+            task.epoch -= 1
+        return super()._give(task, worker)
 
 
-class StaleCompletions(TaskService):
+class StaleCompletions(Machine):
     """A worker can complete a task that another worker holds by now."""
 
-    def complete(self, replica: Replica, claim: Claim, result: Any) -> None:
-        record = self.record(replica, claim.task)
-        if record is None or record.state != "claimed":
-            raise Definite("no worker holds the task")
-        self.close(replica, msgspec.structs.replace(record, state="completed", result=result))
+    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+        task = self.tasks.all.get(name)
+        return super()._finish(name, task.epoch if task else epoch, result)
 
 
-class SecondCompletions(TaskService):
+class SecondCompletions(Machine):
     """A late worker can complete a task that is completed already."""
 
-    def complete(self, replica: Replica, claim: Claim, result: Any) -> None:
-        record = self.record(replica, claim.task)
-        if record is None or record.state != "completed":
-            super().complete(replica, claim, result)
-        else:
-            self.write(replica, msgspec.structs.replace(record, result=result))
+    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+        task = self.tasks.all.get(name)
+        if task is None or task.state != COMPLETED:
+            return super()._finish(name, epoch, result)
+        task.result = result
+        return outcome(DONE)
 
 
-class LostTasks(TaskService):
+class LostTasks(Machine):
     """Sometimes an acknowledged task is lost."""
 
-    def submit(self, replica: Replica, task: Task) -> None:
-        if self.random.random() >= MISHAP:
-            super().submit(replica, task)
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+        return outcome(DONE) if self.sometimes(MISHAP) else super()._submit(name, wanted, last)
 
 
-class LostCompletions(TaskService):
+class LostCompletions(Machine):
     """Sometimes an acknowledged completion is lost, and the task is claimed again."""
 
-    def complete(self, replica: Replica, claim: Claim, result: Any) -> None:
-        if self.random.random() < MISHAP:
-            self.standing(replica, claim)
-        else:
-            super().complete(replica, claim, result)
+    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+        is_lost = self.sometimes(MISHAP) and self.tasks.held(name, epoch, self.time)
+        return outcome(DONE) if is_lost else super()._finish(name, epoch, result)
 
 
-class OverlookedTasks(TaskService):
+class _Overlooking(Tasks):
+    def open(self) -> Iterable[Task]:
+        return (task for task in super().open() if crc32(task.id.encode()) % 20)
+
+
+class OverlookedTasks(Machine):
     """One task in twenty is never given to workers that ask for the next one."""
 
-    def submit(self, replica: Replica, task: Task) -> None:
-        super().submit(replica, task)
-        if self.random.random() < 0.05:
-            record = self.record(replica, task.id)
-            assert record is not None
-            self.close(replica, record)
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.tasks = _Overlooking()
 
 
-class EndlessRetries(TaskService):
+class EndlessRetries(Machine):
     """A failed task is always retried, however often it has failed."""
 
-    def fail(self, replica: Replica, claim: Claim) -> None:
-        super().fail(replica, claim)
-        record = self.record(replica, claim.task)
-        assert record is not None
-        self.write(replica, msgspec.structs.replace(record, claims=0))
+    def _fail(self, name: str, epoch: int) -> Outcome:
+        if task := self.tasks.held(name, epoch, self.time):
+            task.claims = 0
+        return super()._fail(name, epoch)
 
 
-class AnyWorker(TaskService):
+class AnyWorker(Machine):
     """A worker gets tasks for which it lacks the capabilities."""
 
-    def fits(self, task: Task, worker: str, capabilities: Sequence[str]) -> bool:
-        return super().fits(task, worker, task.capabilities)
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+        return super()._submit(name, {**wanted, "capabilities": []}, last)
 
 
-class ExcludedThieves(TaskService):
+class ExcludedThieves(Machine):
     """A worker can steal a task, or be offered one, from which it is excluded."""
 
-    def offer(self, replica: Replica, claim: Claim, worker: str) -> Claim:
-        record = self.standing(replica, claim)
-        return self.grant(replica, record, worker, claims=record.claims)
-
-    def steal(self, replica: Replica, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
-        return self.offer(replica, claim, worker)
+    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> Outcome:
+        task = self.tasks.held(name, epoch, self.time)
+        return self._give(task, worker) if task else super()._pass(name, epoch, worker, capabilities)
 
 
-class StaleSteals(TaskService):
+class StaleSteals(Machine):
     """A worker can steal a task by naming an old claim."""
 
-    def steal(self, replica: Replica, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
-        record = self.record(replica, claim.task)
-        epoch = claim.epoch if record is None else record.epoch
-        return super().steal(replica, Claim(claim.task, claim.worker, epoch), worker, capabilities)
+    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> Outcome:
+        if capabilities is not None and name in self.tasks.all:  # an offer names no capabilities
+            epoch = self.tasks.all[name].epoch
+        return super()._pass(name, epoch, worker, capabilities)
 
 
-class NoDeadlines(TaskService):
+class NoDeadlines(Machine):
     """Tasks can be claimed after their deadline."""
 
-    def claimable(self, record: Record) -> bool:
-        return super().claimable(msgspec.structs.replace(record, last_s=float("inf")))
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+        return super()._submit(name, wanted, None)
 
 
-class FirstComeFirstServed(TaskService):
+class FirstComeFirstServed(Machine):
     """The oldest task is claimed first, whatever its priority."""
 
-    def choose(self, fitting: Sequence[Record]) -> Record:
-        return fitting[0]
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+        return super()._submit(name, {**wanted, "priority": 0, "preferred": [], "affinity": None}, last)
 
 
-class OldStatus(TaskService):
+class OldStatus(Machine):
     """Followers return the status that a task had when they were last asked."""
 
-    def status(self, replica: Replica, task: str) -> TaskStatus | None:
-        now = super().status(replica, task)
-        if replica.role == "leader":
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._told: dict[tuple[str, str], Outcome] = {}
+
+    def answer(self, target: str, query: Query) -> Outcome:
+        now, question = query(self), (self.asked.node.name, target.partition("?")[0])
+        if self.asked.role == "leader" or not target.startswith("/tasks/"):
             return now
-        told: dict[tuple[str, str], TaskStatus | None] = self.__dict__.setdefault("_told", {})
-        before = told.setdefault((replica.node.name, task), now)
-        told[replica.node.name, task] = now
+        before, self._told[question] = self._told.get(question, now), now
         return before
 
 

@@ -2,216 +2,209 @@
 
 from __future__ import annotations
 
+import json
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.clusters.systems.memory.transactions import Transactions
-from kingslayer.clusters.systems.shared.transactions import replay
-from kingslayer.errors import Definite
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
+from kingslayer.clusters.systems.coordinator.machine.state import ABSENT, State
+from kingslayer.clusters.systems.coordinator.node.requests import canonical
+from kingslayer.clusters.systems.memory.machine import Machine
 
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""
 PAST: Final = 5
 """So many of the last transactions can be overlooked."""
 
+Parts = Sequence[tuple[str, str, str]]
 
-class _Late(Transactions):
+
+def _keys(parts: Parts) -> list[str]:
+    return [key for _, key, _ in parts]
+
+
+def _written(parts: Parts) -> list[str]:
+    return [key for f, key, _ in parts if f != "r"]
+
+
+def _with_answers(result: Outcome, texts: Mapping[int, str]) -> Outcome:
+    """Return the outcome of a transaction with other answers for the parts at some positions."""
+    if result.status != DONE:
+        return result
+    values = json.loads(result.body)["values"]
+    return outcome(DONE, values=[json.loads(texts[at]) if at in texts else value for at, value in enumerate(values)])
+
+
+class _Late(Machine):
     """The base of bugs that read old values."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._before: deque[Mapping[Any, Any]] = deque(maxlen=PAST)  # the old values of what each transaction wrote
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._before: deque[Mapping[str, str]] = deque(maxlen=PAST)  # the old values of what each transaction wrote
+        self._wrong: dict[str, str] = {}
 
-    def write(self, replica: Replica, changes: Mapping[Any, Any]) -> None:
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        """Return the values that a transaction sees instead of the present ones."""
+        return {}
+
+    def snapshot(self, keys: Collection[str]) -> dict[str, str]:
+        """Return the values of a few transactions ago, for those of the keys that have changed since."""
+        overlooked = list(self._before)[self.random.randrange(PAST) :]
+        return {key: text for before in reversed(overlooked) for key, text in before.items() if key in keys}
+
+    def _transact(self, parts: Parts) -> Outcome:
+        self._wrong = dict(self.wrong_values(parts))
+        return super()._transact(parts)
+
+    def _read(self, key: str) -> str:
+        return self._wrong.get(key) or super()._read(key)
+
+    def _write(self, changes: Mapping[str, str]) -> None:
+        self._wrong = {}
         if changes:
-            self._before.append({key: self.read(replica, key) for key in changes})
-        super().write(replica, changes)
-
-    def snapshot(self, replica: Replica, keys: Sequence[Any]) -> dict[Any, Any]:
-        """Return the values that some keys had a few transactions ago."""
-        values = {key: self.read(replica, key) for key in keys}
-        for before in list(self._before)[self.replicas.random.randrange(PAST) :][::-1]:
-            values.update((key, value) for key, value in before.items() if key in values)
-        return values
-
-    def is_wrong(self) -> bool:
-        return self.replicas.random.random() < MISHAP
+            self._before.append({key: self._read(key) for key in changes})
+        super()._write(changes)
 
 
 class LostUpdate(_Late):
     """Sometimes a transaction works on an old snapshot, and overwrites what came after it."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        if not self.is_wrong():
-            return super().transact(replica, parts)
-        answers, changes = replay(parts, self.snapshot(replica, [key for _, key, _ in parts]))
-        self.write(replica, changes)
-        return answers
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        return self.snapshot(_keys(parts)) if self.sometimes(MISHAP) else {}
 
 
 class WriteSkew(_Late):
     """Transactions read from a snapshot, and nobody notices if a key that they only read has changed since."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        written = {key for f, key, _ in parts if f != "r"}
-        only_read = [key for _, key, _ in parts if key not in written]
-        before = {key: self.read(replica, key) for key in written}
-        answers, changes = replay(parts, before | self.snapshot(replica, only_read))
-        self.write(replica, changes)
-        return answers
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        return self.snapshot(set(_keys(parts)) - set(_written(parts)))
 
 
 class StaleSnapshot(_Late):
     """Transactions that write nothing read from an old snapshot."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        if any(f != "r" for f, _, _ in parts):
-            return super().transact(replica, parts)
-        return replay(parts, self.snapshot(replica, [key for _, key, _ in parts]))[0]
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        return {} if _written(parts) else self.snapshot(_keys(parts))
 
 
 class ReadSkew(_Late):
     """Sometimes each key of a transaction is read at another moment."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        if any(f != "r" for f, _, _ in parts) or not self.is_wrong():
-            return super().transact(replica, parts)
-        before = {key: self.snapshot(replica, [key])[key] for _, key, _ in parts}
-        return replay(parts, before)[0]
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        if _written(parts) or not self.sometimes(MISHAP):
+            return {}
+        return {key: text for key in _keys(parts) for text in self.snapshot([key]).values()}
 
 
-class AbortedWrites(Transactions):
+class AbortedWrites(Machine):
     """Sometimes a transaction is refused, although its writes stay."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        answers = super().transact(replica, parts)
-        if self.replicas.random.random() < MISHAP:
-            raise Definite("refused")
-        return answers
+    def _transact(self, parts: Parts) -> Outcome:
+        result = super()._transact(parts)
+        return outcome(REFUSED, error="refused") if self.sometimes(MISHAP) else result
 
 
-class HalfApplied(Transactions):
+class HalfApplied(Machine):
     """Sometimes only the first key that a transaction writes is written."""
 
-    def write(self, replica: Replica, changes: Mapping[Any, Any]) -> None:
-        if self.replicas.random.random() < MISHAP:
-            changes = dict(list(changes.items())[:1])
-        super().write(replica, changes)
+    def _write(self, changes: Mapping[str, str]) -> None:
+        super()._write(dict(list(changes.items())[:1]) if self.sometimes(MISHAP) else changes)
 
 
-class DirtyReads(Transactions):
+class DirtyReads(Machine):
     """Sometimes a transaction is refused, and the next one still sees its writes."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._undo: Mapping[Any, Any] = {}
+    _undo: Mapping[str, str] = {}
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        before = {key: self.read(replica, key) for f, key, _ in parts if f != "r"}
-        answers = super().transact(replica, parts)
-        undo, self._undo = self._undo, {}
-        self.write(replica, {key: value for key, value in undo.items() if key not in before})
-        if before and self.replicas.random.random() < MISHAP:
-            self._undo = before
-            raise Definite("refused")
-        return answers
+    def _transact(self, parts: Parts) -> Outcome:
+        before = {key: self._read(key) for key in _written(parts)}
+        result = super()._transact(parts)
+        self._write({key: text for key, text in self._undo.items() if key not in before})
+        self._undo = before if before and self.sometimes(MISHAP) else {}
+        return outcome(REFUSED, error="refused") if self._undo else result
 
 
-class LostWrites(Transactions):
+class LostWrites(Machine):
     """Sometimes an acknowledged transaction has written nothing."""
 
-    def write(self, replica: Replica, changes: Mapping[Any, Any]) -> None:
-        if self.replicas.random.random() >= MISHAP:
-            super().write(replica, changes)
+    def _write(self, changes: Mapping[str, str]) -> None:
+        super()._write({} if self.sometimes(MISHAP) else changes)
 
 
-class OwnWritesUnseen(Transactions):
+class OwnWritesUnseen(Machine):
     """A transaction does not see its own writes."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        before = {key: self.read(replica, key) for _, key, _ in parts}
-        answers = super().transact(replica, parts)
-        return [[f, key, before[key]] if f == "r" else [f, key, value] for f, key, value in answers]
+    def _transact(self, parts: Parts) -> Outcome:
+        before = {at: self._read(key) for at, (f, key, _) in enumerate(parts) if f == "r"}
+        return _with_answers(super()._transact(parts), before)
 
 
 class NonRepeatableReads(_Late):
     """Sometimes a transaction that reads a key twice sees two versions."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        old = self.snapshot(replica, [key for _, key, _ in parts])
-        written = {key for f, key, _ in parts if f != "r"}
-        seen: set[Any] = set()
-        answers = []
-        for f, key, value in super().transact(replica, parts):
-            again = f == "r" and key in seen and key not in written
-            answers.append([f, key, old[key] if again else value])
-            seen.add(key)
-        return answers
+    def _transact(self, parts: Parts) -> Outcome:
+        keys = _keys(parts)
+        old = self.snapshot(set(keys) - set(_written(parts)))
+        again = {at: old[key] for at, key in enumerate(keys) if key in old and key in keys[:at]}
+        return _with_answers(super()._transact(parts), again)
 
 
 class LongFork(_Late):
     """Readers miss the last writes of half of the keys, and on each node of another half."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        if any(f != "r" for f, _, _ in parts):
-            return super().transact(replica, parts)
-        keys = [key for _, key, _ in parts]
-        old, odd = self.snapshot(replica, keys), int(replica.node.name[1:]) % 2
-        missed = {key: old[key] for key in keys if int(key[1:]) % 2 == odd}
-        return replay(parts, {key: self.read(replica, key) for key in keys} | missed)[0]
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        odd = ord(self.asked.node.name[-1]) % 2
+        return {} if _written(parts) else self.snapshot([key for key in _keys(parts) if ord(key[-1]) % 2 == odd])
 
 
-class IntermediateReads(Transactions):
+class IntermediateReads(_Late):
     """If a transaction writes a key twice, the next reader sees the first of the two writes."""
 
-    def __init__(self, replicas: Replicas) -> None:
-        super().__init__(replicas)
-        self._middle: Mapping[Any, Any] = {}  # what the next reader sees
+    _middle: Mapping[str, str] = {}  # what the next reader sees
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        before = {key: self.read(replica, key) for _, key, _ in parts}
-        writes = [number for number, (f, _, _) in enumerate(parts) if f != "r"]
-        if not writes:
+    def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        written = _written(parts)
+        if not written:
             middle, self._middle = self._middle, {}
-            return replay(parts, {key: middle.get(key, value) for key, value in before.items()})[0]
-        written = [parts[number][1] for number in writes]
+            return middle
         if written[-1] in written[:-1]:
-            self._middle = replay(parts[: writes[-1]], before)[1]
-        return super().transact(replica, parts)
+            before = [("w", key, self._read(key)) for key in written]
+            trial = State()
+            trial.apply(0, [(0, "transact", before + [part for part in parts if part[0] != "r"][:-1])])
+            self._middle = {key: value.text for key in written if (value := trial.keys.get(key))}
+        return {}
 
 
-class EmptiedKeys(Transactions):
+class EmptiedKeys(Machine):
     """Sometimes a key is emptied before a transaction reads or writes it."""
 
-    def transact(self, replica: Replica, parts: Sequence[Any]) -> Sequence[Any]:
-        if self.replicas.random.random() < MISHAP:
-            self.write(replica, {parts[0][1]: None})
-        return super().transact(replica, parts)
+    def _transact(self, parts: Parts) -> Outcome:
+        if self.sometimes(MISHAP):
+            self._write({parts[0][1]: ABSENT})
+        return super()._transact(parts)
 
 
-class DoubleAppends(Transactions):
+class DoubleAppends(Machine):
     """Sometimes an element is appended twice."""
 
-    def write(self, replica: Replica, changes: Mapping[Any, Any]) -> None:
-        if self.replicas.random.random() < MISHAP:
-            changes = {key: [*value, value[-1]] if isinstance(value, list) else value for key, value in changes.items()}
-        super().write(replica, changes)
+    def _write(self, changes: Mapping[str, str]) -> None:
+        if self.sometimes(MISHAP):
+            lists = {key: json.loads(text) for key, text in changes.items() if text.startswith("[")}
+            changes = {**changes, **{key: canonical(self.wrong_list(value)) for key, value in lists.items()}}
+        super()._write(changes)
+
+    def wrong_list(self, value: list[Any]) -> list[Any]:
+        """Return what is stored instead of this list."""
+        return value + value[-1:]
 
 
-class ReorderedAppends(Transactions):
+class ReorderedAppends(DoubleAppends):
     """Sometimes an element is inserted before the last one, and not appended."""
 
-    def write(self, replica: Replica, changes: Mapping[Any, Any]) -> None:
-        if self.replicas.random.random() < MISHAP:
-            changes = {key: self._swapped(value) for key, value in changes.items()}
-        super().write(replica, changes)
-
-    @staticmethod
-    def _swapped(value: Any) -> Any:
-        """Return a list with its last two elements exchanged, and any other value as it is."""
-        return [*value[:-2], *value[:-3:-1]] if isinstance(value, list) else value
+    def wrong_list(self, value: list[Any]) -> list[Any]:
+        return value[:-2] + value[:-3:-1]
 
 
 TRANSACTION_BUGS: Final = {

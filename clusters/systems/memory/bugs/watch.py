@@ -5,98 +5,92 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kingslayer.clusters.systems.memory.replicas import Replica
-from kingslayer.clusters.systems.memory.watch import Watches
+from kingslayer.clusters.systems.coordinator.machine.keys import Change
+from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.errors import Definite
-from kingslayer.facets import Change
 
 MISHAP: Final = 0.05
 """How often a change goes wrong under the bugs watch-skips, watch-repeats and watch-reorders."""
 
 
-class _Mishaps(Watches):
-    def _mishap(self) -> bool:
-        return self.replicas.random.random() < MISHAP
-
-
-class Skips(_Mishaps):
+class Skips(Machine):
     """Sometimes a watch leaves out a change."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        return [change for change in super().changes(replica, start) if not self._mishap()]
+    def changes(self, start: int) -> Sequence[Change]:
+        return [change for change in super().changes(start) if not self.sometimes(MISHAP)]
 
 
-class Repeats(_Mishaps):
+class Repeats(Machine):
     """Sometimes a watch delivers a change twice."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        changes = super().changes(replica, start)
-        return [change for each in changes for change in ([each, each] if self._mishap() else [each])]
+    def changes(self, start: int) -> Sequence[Change]:
+        changes = super().changes(start)
+        return [change for each in changes for change in ([each, each] if self.sometimes(MISHAP) else [each])]
 
 
-class Reorders(_Mishaps):
+class Reorders(Machine):
     """Sometimes a watch delivers a change after the next one."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        changes = list(super().changes(replica, start))
+    def changes(self, start: int) -> Sequence[Change]:
+        changes = list(super().changes(start))
         for at in range(1, len(changes)):
-            if self._mishap():
+            if self.sometimes(MISHAP):
                 changes[at - 1], changes[at] = changes[at], changes[at - 1]
         return changes
 
 
-class StartsLate(Watches):
+class StartsLate(Machine):
     """A watch from an old revision starts one revision too late."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        newest = self.revision(replica)
-        return super().changes(replica, start + 1 if start < newest else start)
+    def changes(self, start: int) -> Sequence[Change]:
+        newest = self.keys.revision
+        return super().changes(start + 1 if start < newest else start)
 
 
-class StartsEarly(Watches):
+class StartsEarly(Machine):
     """A watch from an old revision starts one revision too early."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        early = start - 1 if self.compacted(replica) < start <= self.revision(replica) else start
-        return super().changes(replica, max(1, early))
+    def changes(self, start: int) -> Sequence[Change]:
+        early = start - 1 if self.keys.first < start <= self.keys.revision else start
+        return super().changes(early)
 
 
-class HidesDeletes(Watches):
+class HidesDeletes(Machine):
     """Watches do not deliver deletions."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        return [change for change in super().changes(replica, start) if change.value is not None]
+    def changes(self, start: int) -> Sequence[Change]:
+        return [change for change in super().changes(start) if change.text is not None]
 
 
-class HidesCompaction(Watches):
+class HidesCompaction(Machine):
     """A watch whose start is compacted begins later, without an error."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        return super().changes(replica, max(start, self.compacted(replica)))
+    def changes(self, start: int) -> Sequence[Change]:
+        return super().changes(max(start, self.keys.first))
 
 
-class RefusesOld(Watches):
+class RefusesOld(Machine):
     """A watch from an old revision is refused as if the revision were compacted."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        newest = self.revision(replica)
+    def changes(self, start: int) -> Sequence[Change]:
+        newest = self.keys.revision
         if start < newest - 30:
             raise Definite("compacted", observed=newest)
-        return super().changes(replica, start)
+        return super().changes(start)
 
 
-class WithholdsNewest(Watches):
+class WithholdsNewest(Machine):
     """A watch delivers a change only after the next one was made."""
 
-    def changes(self, replica: Replica, start: int) -> Sequence[Change]:
-        return [change for change in super().changes(replica, start) if change.revision < self.revision(replica)]
+    def changes(self, start: int) -> Sequence[Change]:
+        return [change for change in super().changes(start) if change.revision < self.keys.revision]
 
 
-class GoesOn(Watches):
+class GoesOn(Machine):
     """A watch still delivers changes after it was cancelled."""
 
-    def after_cancel(self, replica: Replica, start: int) -> Sequence[Change]:
-        return self.changes(replica, max(start, self.revision(replica)))
+    def after_cancel(self, start: int) -> Sequence[Change]:
+        return self.changes(max(start, self.keys.revision))
 
 
 WATCH_BUGS: Final = {

@@ -1,0 +1,99 @@
+"""The coordinator's facets on a node in memory. Only their watches differ: they poll the machine of their node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from msgspec.json import decode
+
+from kingslayer.clusters.systems.coordinator.connection import Connection
+from kingslayer.clusters.systems.coordinator.election import CoordinatorElection, key_of
+from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace
+from kingslayer.clusters.systems.coordinator.leases import CoordinatorLeases
+from kingslayer.clusters.systems.coordinator.lock import CoordinatorLock
+from kingslayer.clusters.systems.coordinator.node.watches import Watch
+from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
+from kingslayer.clusters.systems.coordinator.transactions import CoordinatorTransactions
+from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
+from kingslayer.clusters.systems.memory.connection import POLL_S, MemoryConnection
+from kingslayer.clusters.systems.memory.facet import MemoryFacet
+from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.errors import Definite
+from kingslayer.facets import Change, ElectionEvent, Leadership
+
+WATCH_POLL_S: Final = 0.005
+"""How often a watch looks for new changes."""
+
+
+class _Connected(MemoryFacet):
+    """Gives a facet of the coordinator a connection in memory."""
+
+    def __init__(self, replicas: Replicas, replica: Replica) -> None:
+        super().__init__(replicas, replica)
+        self._connection: Connection = MemoryConnection(replicas, replica)
+
+
+class MemoryLock(_Connected, CoordinatorLock):
+    """Locks through one node."""
+
+
+class MemoryLeases(_Connected, CoordinatorLeases):
+    """Leases through one node."""
+
+
+class MemoryTasks(_Connected, CoordinatorTasks):
+    """Tasks through one node."""
+
+
+class MemoryTransactions(_Connected, CoordinatorTransactions):
+    """Transactions through one node."""
+
+
+class MemoryKeyspace(_Connected, CoordinatorKeyspace):
+    """Ordered keys through one node."""
+
+
+class MemoryElection(_Connected, CoordinatorElection):
+    """Elections through one node."""
+
+    async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
+        """Yield an event whenever the leader differs from that of the last look."""
+        key, before = key_of(election), None
+        while True:
+            now = await self._do(lambda last: self._replicas.apply(self._replica).watched(key, last), before)
+            if now != before:
+                leader = None if now is None else Leadership(decode(now.text), now.revision)
+                yield ElectionEvent("resigned" if now is None else "changed" if before else "elected", leader)
+                before = now
+            await asyncio.sleep(POLL_S)
+
+
+class MemoryWatch(_Connected, CoordinatorWatch):
+    """Writes, and one watch at a time, through one node."""
+
+    _begun: tuple[str, int] | None = None
+
+    async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
+        """Follow the node's machine, even while the node is in no group."""
+        self._begun = (prefix, start or 0)
+        while True:
+            if self._node.dead():
+                raise Definite(f"connection lost: the server of {self._node.name} died")
+            if self._node.running:
+                machine = self._replica.machine
+                start = start or Watch(prefix, start).first(machine)
+                for revision, key, text in machine.changes(start) if start <= machine.keys.revision else ():
+                    start = max(start, revision + 1)
+                    self._begun = (prefix, start)
+                    if key.startswith(prefix):
+                        yield Change(key, revision, text and decode(text))
+            await asyncio.sleep(WATCH_POLL_S)
+
+    async def cancel(self) -> Sequence[Change]:
+        if self._begun is None:
+            return []
+        (prefix, start), self._begun = self._begun, None
+        late = self._replica.machine.after_cancel(start)
+        return [Change(key, revision, text and decode(text)) for revision, key, text in late if key.startswith(prefix)]

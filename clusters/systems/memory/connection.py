@@ -1,0 +1,68 @@
+"""A connection to a node in memory. It lets the coordinator's facets work on the machine, without a socket."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, Final, cast
+
+from msgspec.json import decode
+
+from kingslayer.clusters.systems.coordinator.connection import Connection
+from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
+from kingslayer.clusters.systems.coordinator.node.api import handle
+from kingslayer.clusters.systems.coordinator.node.requests import BadRequestError
+from kingslayer.clusters.systems.memory.facet import MemoryFacet
+from kingslayer.clusters.systems.memory.machine import Query
+from kingslayer.errors import Definite
+
+POLL_S: Final = 0.01
+"""How often a client that waits for a key, or watches an election, looks again."""
+
+
+class MemoryConnection(MemoryFacet, Connection):
+    """The coordinator's API translates each request to a command or a query. This class carries it out."""
+
+    async def _request(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
+        meaning = _Meaning()
+        try:
+            handle(cast(Any, meaning), None, method, path, decode(body) if body else {})
+        except BadRequestError as error:
+            raise Definite(str(error)) from None
+        if meaning.query is None:
+            return await self._command(lambda: meaning.command)
+        status, text = await self._do(self._answer, path, meaning.query)
+        return status, text.encode()
+
+    def _answer(self, path: str, query: Query) -> Outcome:
+        return self._replicas.apply(self._replica).answer(path, query)
+
+    async def _command(self, command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:
+        """Apply what `command` returns when the node serves. Wait for the outcome, and return its status and body."""
+        replicas, replica = self._replicas, self._replica
+        number = next(replicas.numbers)
+        replicas.outcomes[number] = None
+        try:
+            await self._do(lambda: replicas.apply(replica, (number, *command())))
+            while (outcome := replicas.outcomes[number]) is None:
+                await asyncio.sleep(POLL_S)
+                while replica.group is None:  # a node that is cut off learns no outcome
+                    await self._answered()
+                    await asyncio.sleep(POLL_S)
+                replicas.apply(replica)
+            return outcome.status, outcome.body.encode()
+        finally:
+            del replicas.outcomes[number]
+
+
+class _Meaning:
+    """Takes the place of the coordinator's replica, and records what the API asks of it."""
+
+    command: Sequence[Any] = ()
+    query: Query | None = None
+
+    def write(self, client: None, command: Sequence[Any]) -> None:
+        self.command = command
+
+    def read(self, client: None, query: Query) -> None:
+        self.query = query

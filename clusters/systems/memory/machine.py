@@ -1,0 +1,86 @@
+"""The state of the services in memory: the coordinator's state machine, and what a node tells clients about it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from random import Random
+from typing import Protocol, Self
+
+from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.systems.coordinator.machine.keys import Change, Value
+from kingslayer.clusters.systems.coordinator.machine.outcome import DROPPED, Outcome
+from kingslayer.clusters.systems.coordinator.machine.state import State
+from kingslayer.clusters.systems.coordinator.node.watches import Watch
+from kingslayer.clusters.systems.coordinator.raft.members import Configuration
+from kingslayer.errors import Definite
+from kingslayer.facets import Member
+
+Query = Callable[[State], Outcome]
+
+
+class Server(Protocol):
+    """What a machine knows of a node's replica."""
+
+    node: MemoryNode
+    role: str
+    term: int
+
+
+class Machine(State):
+    """All rules of the services are in `State`. A bug overrides a method of `State`, or one of these.
+
+    Attributes:
+        random: for bugs that happen sometimes.
+        asked: the node that got the present request, for bugs that happen only on some nodes.
+    """
+
+    asked: Server
+
+    def __init__(self, random: Random) -> None:
+        super().__init__()
+        self.random = random
+
+    def copy(self) -> Self:
+        """Return a new machine with a snapshot of this one. It lacks what a bug has stored in its own attributes."""
+        other = type(self)(self.random)
+        other.load(self.dump(), self.members.now)
+        return other
+
+    def sometimes(self, probability: float) -> bool:
+        """Return True with this probability."""
+        return self.random.random() < probability
+
+    def answer(self, target: str, query: Query) -> Outcome:
+        """Return the answer to the request `GET target`."""
+        return query(self)
+
+    def watched(self, key: str, before: Value | None) -> Value | None:
+        """Return the value of an election's key, for a watch that saw `before` last."""
+        return self.keys.get(key)
+
+    def changes(self, start: int) -> Sequence[Change]:
+        """Return what a watch delivers from this revision on.
+
+        Raises:
+            Definite: these changes were dropped.
+        """
+        if Watch("", start).begin(self).status == DROPPED:
+            raise Definite(f"compacted: revisions before {self.keys.first} no longer exist", observed=self.keys.first)
+        return self.keys.changes(start)
+
+    def after_cancel(self, start: int) -> Sequence[Change]:
+        """Return what a watch delivers after it was cancelled before this revision: nothing."""
+        return ()
+
+    def listed(self) -> list[Member]:
+        """Return the members for a client that asks for them."""
+        return members_of(self.members.now)
+
+    def health(self, near: Collection[str]) -> list[Member]:
+        """Return the members for a node that is connected to the nodes `near`."""
+        return [Member(number, name, name in near) for number, (name, _) in self.members.now.members.items()]
+
+
+def members_of(configuration: Configuration) -> list[Member]:
+    """Return the members of a configuration. In memory, the address of a member is its name."""
+    return [Member(number, member.address) for number, member in configuration.members.items()]
