@@ -82,7 +82,8 @@ class DaskWorkers:
             from distributed.comm import get_address_host_port
         except ImportError:
             raise UsageError("--scheduler needs dask", "pip install 'kingslayer[dask]'") from None
-        logging.getLogger("distributed").setLevel(logging.CRITICAL)  # it logs each lost connection with a traceback
+        for name in ("distributed", "distributed.client"):
+            logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
         self._store, self._address, self._tell = store, address, tell
         self._slots, self._worked_s = -1, time.monotonic()
         try:

@@ -15,7 +15,8 @@ import distributed
 from kingslayer.clusters.packages import images
 from tests.source import ROOT
 
-_UNTIL_STDIN_ENDS = 'cd /tmp; "$@" & cat >/dev/null'
+_RIGHTS = ("--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--security-opt=apparmor=unconfined")
+_UNTIL_STDIN_ENDS = 'cd /tmp; exec 3<&0; cat <&3 >/dev/null & "$@" & wait -n'
 """So the containers end with this process, also after kill -9."""
 
 
@@ -43,18 +44,32 @@ def fleet(workers: int) -> Iterator[Fleet]:
         str(ROOT),
         str(Path(distributed.__file__).parents[1]),
     }
-    docker = ["docker", "run", "--rm", "-i", "--privileged", *(f"--volume={path}:{path}:ro" for path in shown)]
+    docker = ["docker", "run", "--rm", "-i", *_RIGHTS, *(f"--volume={path}:{path}:ro" for path in shown)]
     with ExitStack() as stack:
 
         def start(name: str, words: str, awaited: str) -> str:
             dask = [sys.executable, "-m", "dask", *words.split(), "--no-dashboard"]
-            argv = [*docker, "--name", name, "--entrypoint=sh", images.node_tag(), "-c", _UNTIL_STDIN_ENDS, "sh", *dask]
+            argv = [
+                *docker,
+                "--name",
+                name,
+                "--entrypoint=bash",
+                images.node_tag(),
+                "-c",
+                _UNTIL_STDIN_ENDS,
+                "-",
+                *dask,
+            ]
             child = stack.enter_context(
                 subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             )
             stack.callback(subprocess.run, ["docker", "rm", "--force", name], capture_output=True)
             assert child.stderr
-            return next(line for line in child.stderr if awaited in line).split()[-1]
+            said = ""
+            while awaited not in (line := child.stderr.readline()):
+                assert line, said
+                said += line
+            return line.split()[-1]
 
         address = start(names[0], "scheduler", "Scheduler at:")
         for name in names[1:]:

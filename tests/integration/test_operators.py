@@ -19,10 +19,10 @@ LONG = pytest.mark.long
 
 def run(folder: Path, words: str, kind: str, *params: dict[str, Any], code: int = 0) -> list[Any]:
     """Do a run with a fault every second, and return the evidence of the injections and the heals."""
-    steps = [{"kind": kind, "start_s": at, "stop_s": at + 0.3, "params": each} for at, each in enumerate(params, 1)]
+    steps = [{"kind": kind, "start_s": at, "stop_s": at + 0.3, "params": each} for at, each in enumerate(params, 2)]
     words += " --nodes 3 --backend netns --rate 100 --seed 1 --json --option settings=random"
     done = kingslayer(
-        folder, "run", "--time-limit", str(len(steps) + 1), *words.split(), *scheduled(folder, *steps), code=code
+        folder, "run", "--time-limit", str(len(steps) + 2), *words.split(), *scheduled(folder, *steps), code=code
     )
     said = json.loads(done.stdout)
     assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
@@ -60,5 +60,6 @@ def test_the_server_confirms_each_action(tmp_path: Path, words: str, actions: li
 )
 def test_nodes_go_back_only_between_patch_releases(tmp_path: Path, system: str, new: str, last: str) -> None:
     """Each server names its version after the heal."""
-    evidence = run(tmp_path, f"{system} --concurrency 1", "upgrade", *[{"order": NODES}] * 4)
+    clients = 1 if system.startswith("nats") else 6  # several would show the known anomalies of NATS
+    evidence = run(tmp_path, f"{system} --concurrency {clients}", "upgrade", *[{"order": NODES}] * 4)
     assert [each["version"] for each in evidence[1::2]] == [new, new, new, last]
