@@ -198,8 +198,8 @@ class Replica:
             self._stamped = self._last_stamp()
             self._clock.start(now, self._stamped)
             self._forwarded.clear()
-        if (change := self.state.members.next_change) is not None:
-            self.raft.change_members(change)
+        if (change := self.state.members.next_change) is not None and self.state.index == self.raft.commit:
+            self.raft.change_members(change)  # an older state may still wait for a change that is done
         time = self._clock.advance(now)
         if not self.raft.takes_proposals:
             return
