@@ -56,15 +56,8 @@ class _Trials:
             return None
 
     def measure(self, case: Case) -> Rate:
-        """Return the rate among the runs that could be judged.
-
-        Raises:
-            ClusterError: there is none.
-        """
-        summaries = self._run(case, range(FINAL_RUNS))
-        if not (judged := [each for each in summaries if each.verdict in ("valid", "invalid")]):
-            raise ClusterError(f"no run with {case} could be judged: {summaries[0].error}", "try fewer --jobs")
-        return self._rate(judged)
+        """Return the rate among the runs that could be judged."""
+        return self._rate([each for each in self._run(case, range(FINAL_RUNS)) if each.verdict in ("valid", "invalid")])
 
     def _rate(self, summaries: Sequence[Summary]) -> Rate:
         return Rate(sum(any(one.kind == self._kind for one in each.anomalies) for each in summaries), len(summaries))
@@ -109,6 +102,8 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
         tell("measuring the rate with new runs")
         rate = trials.measure(case)
         rates = [f"It appeared in {rate} runs with: {case}."]
+        if not rate.runs:
+            raise ClusterError(f"no run with {case} could be judged", "replay the stored run, or try fewer --jobs")
         if not rate.hits:
             return Shrunk(rates, None)
         for step in case.steps if len(case.steps) <= CONTROLS_MAX else ():
