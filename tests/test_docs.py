@@ -56,6 +56,7 @@ FOREIGN_OPTIONS = {"--unsafe-no-fsync"}
 """Options of other programs that the pages mention."""
 
 FIXTURES = {"run_workload": "RunWorkload", "cluster": "StandingCluster", "each_workload": "str", "each_nemesis": "str"}
+FIXTURES |= {"containers": "Containers"}
 RELAXED = "allow-untyped-defs, allow-untyped-calls, allow-incomplete-defs"
 FOLDERS = "src|harness|checkers|clusters|nemesis|reports|team|workloads|tests|docs|examples|benchmarks"
 

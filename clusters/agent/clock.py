@@ -102,6 +102,8 @@ class Clock(Part):
                 self.next_look_s = time.monotonic() + LOOK_S
 
     def heal(self) -> None:
+        if self.machine.foreign:  # such a server outlives agents, so it may have the skew of one that was killed
+            self.image = self.image or Image.own()
         self.restore()
 
     def condition(self) -> dict[str, list[str]]:

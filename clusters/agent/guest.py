@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import time
 
 from kingslayer.clusters.agent.firewall import address
@@ -25,6 +26,12 @@ class Guest(Part):
     def do_spare(self, client: str, client_port: int, port: int) -> None:
         """Never drop or delay the packets of the connection to the harness."""
         self.machine.firewall.spare(address(client), int(client_port), int(port))
+
+    def do_source(self, target: str) -> str:
+        """Return the address from which this machine sends to `target`."""
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as route:
+            route.connect((address(target), 1))  # this sends nothing
+            return str(route.getsockname()[0])
 
     def tick(self) -> float | None:
         if time.monotonic() > self.deadline:

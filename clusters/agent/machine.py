@@ -34,6 +34,7 @@ class Machine:
         folder: the node's folder, where the server's data is.
         logs: the folder of the server's logs. It is `folder`, unless that has a disk of its own.
         server: the server process; None if it is dead.
+        foreign: whether the server is not a child of the agent, but every other process that the agent sees.
         sent: the signals that the harness has sent to this server.
         ends: servers that ended although the harness ended none: when (CLOCK_MONOTONIC in ns), and the exit code, which
             is the negative number of the signal that killed it.
@@ -49,6 +50,7 @@ class Machine:
         self.peers: list[str] = []
         self.folder = self.logs = "/"
         self.server: subprocess.Popen[bytes] | None = None
+        self.foreign = False
         self.sent: set[int] = set()
         self.ends: list[tuple[int, int]] = []
         self.stalls: list[tuple[int, int]] = []
@@ -62,6 +64,9 @@ class Machine:
     def family(self) -> list[int]:
         """Return the server's process and all processes below it; empty if the server is dead."""
         self.reap()
+        if self.foreign:
+            table = parents()
+            return sorted(table.keys() - {os.getpid()} - descendants(os.getpid(), table))
         return [self.server.pid, *descendants(self.server.pid, parents())] if self.server else []
 
     def reap(self) -> None:

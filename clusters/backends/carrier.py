@@ -69,7 +69,7 @@ class Carrier:
         self._gone: AgentGone | None = None
         self._hello: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
         self._reader = asyncio.create_task(self._read())
-        _open_carriers.add(self)
+        open_programs.add(program)
 
     @classmethod
     async def open(
@@ -156,7 +156,7 @@ class Carrier:
         """Close the agent's stdin, so that it heals every fault and ends. Kill it after `timeout_s`."""
         await self.program.close(timeout_s)
         await self._reader
-        _open_carriers.discard(self)
+        open_programs.discard(self.program)
 
     async def _read(self) -> None:
         """Give every reply to the call that waits for it. At the end of the stream, all calls fail."""
@@ -182,7 +182,8 @@ class Carrier:
 
 LOST = "find out what ended it, such as the kernel when the machine has no memory left, then run again"
 OVERLOADED = "the machine may be overloaded: use fewer nodes, or end other programs"
-_open_carriers: weakref.WeakSet[Carrier] = weakref.WeakSet()
+open_programs: weakref.WeakSet[Program] = weakref.WeakSet()
+"""The programs that heal when their input closes. Forks of this process release their pipes."""
 
 
 @functools.cache
@@ -199,8 +200,8 @@ def _release_pipes() -> None:
     The descriptors are replaced and not closed, since the child's copies of their objects will close them again.
     """
     null = os.open(os.devnull, os.O_RDWR)
-    for carrier in list(_open_carriers):
-        for descriptor in carrier.program.descriptors():
+    for program in list(open_programs):
+        for descriptor in program.descriptors():
             os.dup2(null, descriptor)
     os.close(null)
 

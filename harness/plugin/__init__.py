@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
+    from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.plugin.session import ClusterSession
     from kingslayer.harness.standing import StandingCluster
 
@@ -152,6 +153,16 @@ def cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
         pytest.skip(NEEDED)
     yield session.bring_up()
     session.close()
+
+
+@pytest.fixture
+def containers() -> Iterator[Containers]:
+    """Faults for containers that run already: `with containers("db", "api").partition(): ...`."""
+    from kingslayer.harness.containers.api import Containers
+
+    __tracebackhide__ = True
+    yield (fixture := Containers())
+    fixture.close()
 
 
 @pytest.fixture

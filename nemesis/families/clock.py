@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Protocol
 
 from kingslayer.errors import FaultError
 from kingslayer.nemesis import measure
@@ -13,7 +13,7 @@ from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.measure import every, states, until
 from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.parts import ProcessClocks
-from kingslayer.protocols import Cluster
+from kingslayer.protocols import Node
 
 Shape = Literal["offset", "strobe", "drift", "walk"]
 ClockName = Literal["realtime", "monotonic"]
@@ -111,10 +111,18 @@ def _walk(random: Random, stride_ms: float) -> tuple[float, ...]:
     return tuple(offsets)
 
 
+class HasNodes(Protocol):
+    """What a skew needs of a cluster."""
+
+    @property
+    def nodes(self) -> Mapping[str, Node]:
+        """The nodes by name."""
+
+
 class Skew:
     """Servers whose clocks are skewed until the heal, also after a restart."""
 
-    def __init__(self, cluster: Cluster, params: ClockParams) -> None:
+    def __init__(self, cluster: HasNodes, params: ClockParams) -> None:
         self._cluster = cluster
         self._params = params
         self._hit = params.nodes

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
         Watch,
     )
     from kingslayer.harness.check import check
+    from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.plugin.runs import RunWorkload
     from kingslayer.harness.runner import Observer, Progress, Result
     from kingslayer.harness.session import run
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
 _NAMES = {
     "kingslayer.checkers": "checker_for",
     "kingslayer.harness.check": "check",
+    "kingslayer.harness.containers.api": "Containers",
     "kingslayer.config": "RunConfig Schedule Step",
     "kingslayer.errors": "AnomalyFound ClusterError ContractError Definite FaultError HarnessError HistoryError "
     "Inconclusive Indefinite InternalError OpError UsageError",
@@ -93,8 +95,8 @@ _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()
 
 __all__ = [
     "Anomaly", "AnomalyFound", "Backend", "Call", "Change", "Checker", "Claim", "Client", "ClusterError",
-    "ContractError", "Definite", "Election", "ElectionEvent", "Facet", "FacetFactory", "FaultError", "Grant",
-    "HarnessError", "HasDigest", "HasLogPatterns", "HasMembership", "HasStatus", "History", "HistoryError",
+    "Containers", "ContractError", "Definite", "Election", "ElectionEvent", "Facet", "FacetFactory", "FaultError",
+    "Grant", "HarnessError", "HasDigest", "HasLogPatterns", "HasMembership", "HasStatus", "History", "HistoryError",
     "Inconclusive", "Indefinite", "InternalError", "Leadership", "Lease", "Leases", "Lock", "Member", "Membership",
     "Node", "NodeDigest", "NodeStatus", "Observer", "Op", "OpError", "Progress", "Register", "Result",
     "RunConfig", "RunWorkload", "Schedule", "StandingCluster", "Step", "Summary", "System", "Task",

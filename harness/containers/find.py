@@ -1,0 +1,150 @@
+"""What the engine says about containers, and which of them a user means. Only `look` and `look_at` do I/O."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from kingslayer.clusters.backends import engine, engine_runs
+from kingslayer.errors import FaultError, UsageError
+
+PROJECT: Final = "com.docker.compose.project"
+SERVICE: Final = "com.docker.compose.service"
+ONE_OFF: Final = "com.docker.compose.oneoff"
+SHORT_ID: Final = 12
+"""A shorter word is never taken for an id: an id may begin with "db"."""
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """A container at one moment.
+
+    Attributes:
+        state: such as running, paused or exited.
+        started: when it was last started.
+        addresses: its IPv4 addresses, by network.
+        ipv6: whether it has an IPv6 address on one of its networks.
+        network_mode: "host" or "container:ID" if it has no network of its own.
+        pid_mode: the same for its processes.
+        auto_remove: whether the engine removes it when it ends.
+    """
+
+    id: str
+    name: str
+    state: str = "running"
+    started: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    ipv6: bool = False
+    network_mode: str = ""
+    pid_mode: str = ""
+    auto_remove: bool = False
+
+    @classmethod
+    def of(cls, inspected: Mapping[str, Any]) -> Container:
+        """Return the container that `docker inspect` describes."""
+        host, networks = inspected["HostConfig"], inspected["NetworkSettings"]["Networks"] or {}
+        return cls(
+            id=inspected["Id"],
+            name=inspected["Name"].lstrip("/"),
+            state=inspected["State"]["Status"],
+            started=inspected["State"]["StartedAt"],
+            labels=inspected["Config"]["Labels"] or {},
+            addresses={name: each["IPAddress"] for name, each in networks.items() if each.get("IPAddress")},
+            ipv6=any(each.get("GlobalIPv6Address") for each in networks.values()),
+            network_mode=host["NetworkMode"],
+            pid_mode=host["PidMode"],
+            auto_remove=host["AutoRemove"],
+        )
+
+    def is_called(self, word: str) -> bool:
+        """Return whether this is its name or its id."""
+        return word == self.name or (len(word) >= SHORT_ID and self.id.startswith(word))
+
+
+def look(**filters: list[str]) -> list[Container]:
+    """Return the containers that pass these filters of the engine, by name. Without filters, those that are up."""
+    from docker.errors import NotFound
+
+    found = []
+    with engine.connect() as client:
+        for row in client.api.containers(all=bool(filters), filters=filters):
+            with contextlib.suppress(NotFound):  # it has just been removed
+                found.append(Container.of(client.api.inspect_container(row["Id"])))
+    return sorted(found, key=lambda each: each.name)
+
+
+def look_at(containers: Sequence[Container]) -> list[Container]:
+    """Return these containers as they are now."""
+    now = {each.id: each for each in look(id=[each.id for each in containers])}
+    return [now.get(each.id, Container(each.id, each.name, "removed")) for each in containers]
+
+
+def choose(up: Sequence[Container], names: Sequence[str], project: str, label: str) -> list[Container]:
+    """Return the containers that have one of the names, the project and the label. What is empty does not matter.
+
+    Raises:
+        UsageError: nothing is given, nothing fits, or a name has several meanings.
+    """
+    if not (names or project or label):
+        raise UsageError("containers() needs a name, a project or a label", 'such as containers("db", "api")')
+    up = [each for each in up if engine_runs.LABEL not in each.labels]
+    labels = filter(None, [project and f"{PROJECT}={project}", label])
+    fitting = up
+    for key, has_value, value in (each.partition("=") for each in labels):
+        fitting = [each for each in fitting if key in each.labels and (not has_value or each.labels[key] == value)]
+    where = (project and f" in the project {project!r}") + (label and f" with the label {label!r}")
+    hint = f"start it, or choose from: {_list(up)}" if up else "no container runs: start yours first"
+    regular = [each for each in fitting if each.labels.get(ONE_OFF) != "True"]  # not those of `compose run`
+    if not names:
+        if not regular:
+            raise UsageError(f"no container runs{where}", hint)
+        return regular
+    chosen: dict[str, Container] = {}
+    for name in names:
+        found = {each.id: each for each in fitting if each.is_called(name)}
+        found |= {each.id: each for each in regular if each.labels.get(SERVICE) == name}
+        if not found:
+            raise UsageError(f"no container or compose service {name!r} runs{where}", hint)
+        if len({(each.labels.get(PROJECT), each.labels.get(SERVICE)) for each in found.values()}) > 1:
+            raise UsageError(f"{name!r} is ambiguous: {_list([*found.values()])}", "add project=…, or give an id")
+        chosen |= found
+    return list(chosen.values())
+
+
+def _list(containers: Sequence[Container]) -> str:
+    return ", ".join(
+        f"{each.name} (service {each.labels[SERVICE]} of project {each.labels.get(PROJECT)})"
+        if SERVICE in each.labels
+        else each.name
+        for each in containers
+    )
+
+
+def running(containers: list[Container]) -> list[Container]:
+    """Return these containers.
+
+    Raises:
+        FaultError: one of them does not run.
+    """
+    for each in containers:
+        if each.state != "running":
+            hint = f"begin other faults before pause() or kill(); if it has crashed, see `docker logs {each.name}`"
+            raise FaultError(f"{each.name} is {each.state}, and a fault needs a running container", hint)
+    return containers
+
+
+def same_start(before: Container, now: Container) -> bool:
+    """Return whether a container still has the network and the processes that it had before."""
+    return now.state in ("running", "paused") and now.started == before.started
+
+
+def require_same_start(before: Sequence[Container], now: Sequence[Container]) -> None:
+    """Raise FaultError if a container has ended meanwhile. Its fault has ended with it."""
+    for old, new in zip(before, now, strict=True):
+        if not same_start(old, new):
+            raise FaultError(
+                f"the fault did not last: {old.name} has ended or restarted", f"see `docker logs {old.name}`"
+            )

@@ -1,0 +1,76 @@
+"""Helper containers. Each runs the node agent for one fault, in the network or among the processes of its target.
+
+So the target needs no tools and no rights. The agent heals and ends when its input closes, also after a `kill -9` of
+this process. The engine then removes the helper.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from typing import Final, Literal, TypeVar
+
+from kingslayer.clusters.backends import engine_runs
+from kingslayer.clusters.backends.carrier import AgentGone, Carrier
+from kingslayer.clusters.backends.remote_node import RemoteNode
+from kingslayer.clusters.packages import images
+from kingslayer.errors import ClusterError, UsageError
+from kingslayer.harness.containers.find import SHORT_ID, Container, look_at, same_start
+
+CLOSE_TIMEOUT_S: Final = 60.0
+EVERY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 # test packets come from all networks of the target
+T = TypeVar("T")
+
+
+@asynccontextmanager
+async def helper(name: str, options: Sequence[str], parts: Sequence[str]) -> AsyncIterator[RemoteNode]:
+    """Run a helper with these options of `docker run`, and these parts of the agent. `name` is for messages."""
+    argv = ["docker", "run", "--interactive", "--rm", "--pull=never", "--log-driver=none"]
+    argv += [f"--label={engine_runs.LABEL}={secrets.token_hex(4)}", *options, images.node_tag()]
+    try:
+        carrier = await Carrier.open(argv, f"the helper of {name}")
+    except AgentGone as error:
+        if "is already in use" in error.message:
+            hint = "end that one first: a container takes one fault of its links and one of its clock at a time"
+            raise UsageError(f"{name} has such a fault already", hint) from None
+        raise ClusterError(error.message.splitlines()[0], "see the engine's log (journalctl -u docker)") from None
+    try:
+        yield await RemoteNode(name, EVERY_ADDRESS, "/var/lib/kingslayer", carrier).setup([], ["guest", *parts])
+    finally:
+        await carrier.close(timeout_s=CLOSE_TIMEOUT_S)
+
+
+@asynccontextmanager
+async def helper_of(target: Container, what: Literal["links", "clock"]) -> AsyncIterator[RemoteNode]:
+    """Run the helper for a container's links or its clock. Afterwards, all of its changes are undone."""
+    options = [f"--name=kingslayer-{what}-{target.id[:SHORT_ID]}"]  # the engine refuses a second one of this name
+    if what == "links":
+        options += [f"--network=container:{target.id}", "--cap-add=NET_ADMIN"]
+        parts = ["foreign_links", "probes"]
+    else:
+        options += [f"--pid=container:{target.id}", "--cap-add=SYS_PTRACE", "--network=none"]
+        options += ["--security-opt=apparmor=unconfined"]  # Docker's profile may trace only processes that have it, too
+        parts = ["foreign_server", "clock"]
+    killed = False
+    try:
+        async with helper(target.name, options, parts) as node:
+            try:
+                yield node
+            finally:
+                try:
+                    await node.wipe()
+                except AgentGone:
+                    killed = True
+    finally:
+        if killed and same_start(target, *look_at([target])):
+            async with helper(target.name, options, parts) as successor:
+                await successor.wipe()
+
+
+async def enter_all(stack: AsyncExitStack, managers: Iterable[AbstractAsyncContextManager[T]]) -> list[T]:
+    """Enter context managers at once. If one fails, all others are on the stack before its error is raised."""
+    tasks = [asyncio.create_task(stack.enter_async_context(each)) for each in managers]
+    await asyncio.gather(*tasks, return_exceptions=True)
+    return [task.result() for task in tasks]

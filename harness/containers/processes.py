@@ -1,0 +1,120 @@
+"""Faults of the processes of containers: pause, kill and clock.
+
+The engine pauses and kills. A helper could not: process 1 ignores SIGSTOP and SIGKILL from inside its container.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any, Final, NamedTuple
+
+from kingslayer.clusters.backends import engine_runs
+from kingslayer.clusters.backends.carrier import open_programs
+from kingslayer.clusters.backends.programs import LocalProgram
+from kingslayer.clusters.packages import images
+from kingslayer.errors import FaultError, UsageError
+from kingslayer.harness.containers.find import SHORT_ID, Container, look, look_at, require_same_start, running
+from kingslayer.harness.containers.helpers import CLOSE_TIMEOUT_S, enter_all, helper_of
+from kingslayer.nemesis.families.clock import ClockParams, Skew
+from kingslayer.nemesis.measure import until
+from kingslayer.protocols import Node
+
+GUARD: Final = """
+trap '' HUP INT TERM PIPE
+inject=$1 heal=$2
+shift 2
+docker "$inject" "$@" >/dev/null
+echo injected
+read -r _
+for _ in 1 2 3 4 5; do docker "$heal" "$@" >/dev/null && break; sleep 1; done
+"""
+"""A shell script that injects a fault, and heals it when its input closes. It outlives a `kill -9` of this process.
+
+One process does both steps, so the heal cannot overtake the fault.
+"""
+
+
+@asynccontextmanager
+async def pause(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
+    """Freeze all processes of the containers."""
+    async with _stopped(running(look_at(chosen)), "pause", "paused", "unpause") as states:
+        yield states
+
+
+@asynccontextmanager
+async def kill(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
+    """Kill the containers, and start them again afterwards. The engine applies no restart policy meanwhile."""
+    targets, up = running(look_at(chosen)), look()
+    for each in targets:
+        check_kill(each, up)
+    async with _stopped(targets, "kill", "exited", "start") as states:
+        yield states
+
+
+def check_kill(target: Container, up: Sequence[Container]) -> None:
+    """Raise UsageError if a new start would not undo the kill of this container."""
+    if target.auto_remove:
+        raise UsageError(
+            f"{target.name} was started with --rm, so a kill would remove it", "start it without --rm, or use pause()"
+        )
+    for other in up:
+        if any(target.is_called(mode.partition("container:")[2]) for mode in (other.network_mode, other.pid_mode)):
+            if engine_runs.LABEL in other.labels:
+                raise UsageError(f"a kill of {target.name} would end its other fault", "end that first, or use pause()")
+            raise UsageError(
+                f"a kill of {target.name} would break {other.name}, which shares its network or processes",
+                "use pause()",
+            )
+
+
+@asynccontextmanager
+async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: str) -> AsyncIterator[dict[str, Any]]:
+    """Keep containers in a state. `inject` and `heal` are commands of `docker`."""
+    for each in targets:
+        if each.id[:SHORT_ID] == socket.gethostname():
+            raise UsageError(f"this test runs in {each.name}, so nothing could heal it", "choose the others by name")
+    guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(each.id for each in targets)])
+    open_programs.add(guard)
+
+    async def others_than(wanted: str) -> list[str]:
+        return [f"{each.name} is {each.state}" for each in look_at(targets) if each.state != wanted]
+
+    async def wait_for(wanted: str, what: str) -> None:
+        await until(lambda: others_than(wanted), what, guard.last_words().partition("\n")[0] or "see `docker logs`")
+
+    try:
+        await guard.readline()
+        await wait_for(state, f"the {inject} did not take effect")
+        yield {each.name: state for each in targets}
+        if wrong := await others_than(state):
+            raise FaultError(f"the {inject} did not last: {'; '.join(wrong)}", "see what changed it: `docker events`")
+    finally:
+        await guard.close(CLOSE_TIMEOUT_S)
+        open_programs.discard(guard)
+    await wait_for("running", f"the {inject} is not healed")
+
+
+class _Helpers(NamedTuple):
+    nodes: Mapping[str, Node]
+
+
+@asynccontextmanager
+async def clock(chosen: Sequence[Container], offset_s: float) -> AsyncIterator[dict[str, Any]]:
+    """Shift the time of day for all processes of the containers."""
+    targets = running(look_at(chosen))
+    for each in targets:
+        if each.pid_mode:
+            raise UsageError(
+                f"{each.name} shares the processes of {each.pid_mode}, so the fault would hit those, too",
+                "start it without --pid",
+            )
+    images.ensure()
+    async with AsyncExitStack() as stack:
+        nodes = {node.name: node for node in await enter_all(stack, (helper_of(each, "clock") for each in targets))}
+        skew = Skew(_Helpers(nodes), ClockParams("all", tuple(nodes), shape="offset", offset_ms=offset_s * 1000))
+        await skew.inject()
+        yield await skew.verify()
+        require_same_start(targets, look_at(targets))
+        await skew.heal()
