@@ -150,15 +150,7 @@ class Run:
         self.observer.phase("checking the history")
         with Watchdog.computing():
             result = self._judge(folder, record)
-            failure = self.stop.error if result.summary.verdict != "invalid" else None
-            if failure is None:  # nothing that fails from now on hides this verdict
-                self.stop.exit_code = result.summary.exit_code
-                self.observer.verdict(result)
-            stored = self._store(result)
-        if failure is not None:
-            if stored:
-                self.observer.warn(f"the run failed; {folder.path / files.REPORT} shows what happened until then")
-            raise failure
+            conclude(result, self.stop, self.observer, has_report=self.has_report)
         return result
 
     async def record(self, folder: RunFolder, recorder: Recorder) -> None:
@@ -169,10 +161,7 @@ class Run:
             await self._soon(record_ends(self.cluster, recorder))
             await self._soon(record_stalls_of_nodes(self.cluster, recorder))
             await self._soon(fetch_logs(self.cluster, folder, recorder, self.observer.warn))
-        if self.stop.error is not None:
-            recorder.record(RUN, "fail", END, None, None, None, error=_message(self.stop.error))
-        else:
-            recorder.record(RUN, "info" if self.stop.is_set() else "ok", END, None, None, None)
+        record_end(recorder, self.stop)
 
     def _judge(self, folder: RunFolder, record: RunRecord) -> Result:
         """Check the history as it was stored."""
@@ -201,22 +190,6 @@ class Run:
         """Say how to find out whether the user's clients are to blame."""
         command = f"`kingslayer try {self.config.system}`"
         return f"clients that send a request twice can cause anomalies, too: {command} shows whether yours do"
-
-    def _store(self, result: Result) -> bool:
-        """Store verdict and report, and return whether that was possible. A signal ends the work on the report."""
-        path = result.folder.path
-        try:
-            result.folder.write_json(files.VERDICT, result.summary)
-            if self.has_report:
-                with interruptible():
-                    write_report(result.folder, result.history, result.summary)
-        except KeyboardInterrupt:
-            self.observer.warn(f"stopped before the report was written; write it with `kingslayer report {path}`")
-        except Exception as error:
-            self.observer.warn(f"{path} is incomplete: {describe(error)}")
-        else:
-            return True
-        return False
 
     def _about(self, folder: RunFolder, recorder: Recorder) -> RunRecord:
         cluster = self.cluster
@@ -359,6 +332,48 @@ class Run:
             active = [] if faults is None else faults.verified()
             seconds = recorder.now_ns() / 1e9
             self.observer.progress(Progress(seconds, self.config.time_limit_s, dict(recorder.clients), active))
+
+
+def record_end(recorder: Recorder, stop: Stop) -> None:
+    """Record the last event of a run, which says what ended it."""
+    if stop.error is not None:
+        recorder.record(RUN, "fail", END, None, None, None, error=_message(stop.error))
+    else:
+        recorder.record(RUN, "info" if stop.is_set() else "ok", END, None, None, None)
+
+
+def conclude(result: Result, stop: Stop, observer: Observer, *, has_report: bool = True) -> None:
+    """Tell the verdict, and store it with its report.
+
+    Raises:
+        Exception: the failure that ended the run, unless an anomaly was found.
+    """
+    failure = stop.error if result.summary.verdict != "invalid" else None
+    if failure is None:  # nothing that fails from now on hides this verdict
+        stop.exit_code = result.summary.exit_code
+        observer.verdict(result)
+    stored = _store(result, observer, has_report)
+    if failure is not None:
+        if stored:
+            observer.warn(f"the run failed; {result.folder.path / files.REPORT} shows what happened until then")
+        raise failure
+
+
+def _store(result: Result, observer: Observer, has_report: bool) -> bool:
+    """Store verdict and report, and return whether that was possible. A signal ends the work on the report."""
+    path = result.folder.path
+    try:
+        result.folder.write_json(files.VERDICT, result.summary)
+        if has_report:
+            with interruptible():
+                write_report(result.folder, result.history, result.summary)
+    except KeyboardInterrupt:
+        observer.warn(f"stopped before the report was written; write it with `kingslayer report {path}`")
+    except Exception as error:
+        observer.warn(f"{path} is incomplete: {describe(error)}")
+    else:
+        return True
+    return False
 
 
 def _message(error: Exception) -> str:

@@ -158,13 +158,7 @@ class RunWorkload:
         finally:
             run = describe(self._test(), config, time.monotonic() - start, result)
             self._item.user_properties += run.as_pairs()
-        message = verdict_text(result, replay)
-        if result.summary.interrupted:
-            pytest.exit(stopped_text(result), returncode=pytest.ExitCode.INTERRUPTED)
-        if result.summary.verdict == "invalid":
-            raise AnomalyFound(message)
-        if result.summary.verdict != "valid":
-            raise Inconclusive(message)
+        require_valid(result, replay)
         return result
 
     def _derived_seed(self) -> int:
@@ -185,6 +179,18 @@ class RunWorkload:
 
     def _replay(self) -> str:
         return test_command(self._test(), self._pyargs, self._config, self._given)
+
+
+def require_valid(result: Result, replay: str) -> None:
+    """Fail the test unless the run is valid. `replay` is the command that replays the test, or ""."""
+    __tracebackhide__ = True
+    message = verdict_text(result, replay)
+    if result.summary.interrupted:
+        pytest.exit(stopped_text(result), returncode=pytest.ExitCode.INTERRUPTED)
+    if result.summary.verdict == "invalid":
+        raise AnomalyFound(message)
+    if result.summary.verdict != "valid":
+        raise Inconclusive(message)
 
 
 def _interval_s(limit_s: float, families: int) -> float:
