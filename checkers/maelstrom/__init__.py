@@ -1,0 +1,1 @@
+"""Checkers of the promises that only the workloads of Maelstrom make."""

@@ -1,0 +1,75 @@
+"""The checkers of single answers: an echo is the same, and enough requests succeed."""
+
+from __future__ import annotations
+
+from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.words import show
+from kingslayer.history import History
+from kingslayer.stalls import stalls
+from kingslayer.verdict import Verdict
+
+
+class Echo:
+    """Each `echo` returns the text that it sent.
+
+    Detects: "wrong echo".
+
+    Cannot detect: requests without an answer. Availability counts them.
+
+    Cost: one pass over the operations.
+
+    Why it is sound: it compares the two texts, and the promise is about nothing else.
+    """
+
+    name = "echo"
+
+    def check(self, history: History) -> Verdict:
+        """Compare each answer with its request."""
+        findings = [
+            Finding("wrong echo", f"{op.who} sent {show(sent)} and got back {show(op.answer.value)}", op.events)
+            for op in history.operations(["echo"])
+            if op.answer and op.answer.value != (sent := op.invocation.value)
+        ]
+        return verdict_of(self.name, findings, engine=self.name, proved="Each echo returned what was sent.")
+
+
+class Availability:
+    """A certain share of all operations succeeds.
+
+    Detects: "unavailable": too many operations were refused, or had no answer in time.
+
+    Cannot detect: answers that are slow, but come before the timeout.
+
+    Cost: the operations that did not succeed, times the stalls.
+
+    Why it is sound: the user names the share. Operations that the end of the run cut off do not count. If the share is
+    missed only because of unknown outcomes during a stall of the machine, the verdict is unknown.
+
+    Args:
+        share: from 0 to 1.
+    """
+
+    name = "availability"
+
+    def __init__(self, share: float) -> None:
+        self._share = share
+
+    def check(self, history: History) -> Verdict:
+        """Count the operations that did not succeed."""
+        ended = [(op, op.completion) for op in history.operations() if op.completion]
+        failed = [(op, end) for op, end in ended if end.type != "ok"]
+        ok = len(ended) - len(failed)
+        if not failed or ok / len(ended) >= self._share:
+            return Verdict(status="valid")
+        stalled = stalls(history)
+        certain = [
+            (op, end)
+            for op, end in failed
+            if end.type == "fail" or not any(op.begin_ns <= to and since <= end.time for since, to, _ in stalled)
+        ]
+        summary = f"{ok:,} of {len(ended):,} operations succeeded, and {100 * self._share:g} % must"
+        if (len(ended) - len(certain)) / len(ended) >= self._share:
+            return Verdict(status="unknown", reasons=(f"{summary}, but the machine stalled meanwhile",))
+        op, end = certain[0]
+        summary += f". The first other one, of {op.who}, ended with: {end.error}"
+        return verdict_of(self.name, [Finding("unavailable", summary, op.events)])
