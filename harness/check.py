@@ -19,7 +19,7 @@ from msgspec import UNSET
 from kingslayer import checkers
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
-from kingslayer.config import RunRecord
+from kingslayer.config import MAELSTROM, RunRecord
 from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
 from kingslayer.formats.initial import CREATED
@@ -322,6 +322,11 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
     if record is None:
         known = ", ".join(checkers.MODEL_NAMES)
         raise UsageError("which model must the history agree with?", f"name it with --model, one of {known}")
+    if record.config.system == MAELSTROM:
+        from kingslayer.harness.maelstrom.options import Options
+        from kingslayer.harness.maelstrom.workloads import checkers_for
+
+        return checkers_for(Options.parse({"bin": ""} | record.settings))
     from kingslayer import workloads  # a check with a model must not wait for this import
 
     return (*workloads.find(record.config.workload)(record.config.options).checkers(), *checkers.of_every_run())

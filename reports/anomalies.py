@@ -10,6 +10,7 @@ from kingslayer.reports import proof, text, words
 from kingslayer.reports.cycle import Cycle, draw_cycle
 from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
 from kingslayer.reports.kinds import Kind, about
+from kingslayer.reports.messages import Diagram, draw_messages
 from kingslayer.reports.witness import Events, Span, latest
 from kingslayer.verdict import Anomaly
 
@@ -36,6 +37,7 @@ class AnomalyView:
     circle: tuple[str, ...]
     drawing: Drawing | None
     cycle: Cycle | None
+    messages: Diagram | None
     during: str
 
 
@@ -79,6 +81,7 @@ def views(
                 circle=proof.circle(anomaly, every),
                 drawing=draw(spans, faults, tints, history.clock, marks),
                 cycle=draw_cycle(anomaly.cycle or (), every),
+                messages=draw_messages(anomaly.messages or ()),
                 during=text.during(every, faults, history.clock),
             )
         )

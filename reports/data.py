@@ -21,6 +21,7 @@ from kingslayer.reports.faults import evidence_text, params_text
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.lanes import Lane, lanes
 from kingslayer.reports.logs import Line, Logs, merge
+from kingslayer.reports.messages import figures
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
 from kingslayer.verdict import Summary
@@ -203,6 +204,7 @@ def _headline(summary: Summary, history: History, duration_s: float) -> Headline
         ("keys", f"{keys:,}", ""),
         *([("faults verified", f"{verified} of {len(summary.faults)}", "")] if summary.store or summary.faults else []),
         ("checked in", f"{check_s:.2f} s" if check_s else "—", words.cut(summary.engine, 40)),
+        *(figures(summary.statistics) if summary.statistics else ()),
     )
     return Headline(
         status=summary.verdict,

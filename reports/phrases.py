@@ -19,6 +19,10 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "put": ("wrote {value} to {key}, as change {revision}", "wrote {argument}"),
     "delete": ("deleted {key}, as change {revision}",),
     "add": ("added {argument}",),
+    "broadcast": ("broadcast {argument}",),
+    "echo": ("sent {argument} and got back {answer}",),
+    "send": ("sent the message {argument} and got the offset {offset}",),
+    "poll": ("polled from the offsets {from} and got {msgs}",),
     "append": ("appended {argument}",),
     "enqueue": ("put in {argument}",),
     "dequeue": ("took out {answer}", "was told that there was nothing to take out"),
@@ -61,7 +65,7 @@ _SAME: Final = {
     "keep_alive": "renew", "steal": "claim", "offer": "claim", "health": "members",
 }  # fmt: skip
 _PARTS: Final = {"r": "read {1} from {0}", "w": "wrote {1} to {0}", "append": "appended {1} to {0}"}
-_TELLING: Final = ("state", "token", "term", "epoch", "revision", "digest")
+_TELLING: Final = ("state", "token", "term", "epoch", "revision", "digest", "offset", "msgs")
 """The fields of an answer that a short label shows: the first one that is there."""
 _TERMS: Final = ("priority", "deadline_s", "capabilities", "excluded", "retries_max", "timeout_s")
 _LISTED_MAX: Final = 8

@@ -14,6 +14,7 @@ from kingslayer.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.foreign_faults import faults_of
+from kingslayer.reports.messages import figures
 from kingslayer.reports.witness import Events, Span, active_faults, latest
 from kingslayer.verdict import Anomaly, Coverage, Summary
 
@@ -54,6 +55,8 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
     lines += _anomalies(summary, history, columns, most)
     if found := faults(summary, history):
         lines += ["", *textwrap.wrap(found, columns), *coverage_table(summary, columns)]
+    if summary.statistics:
+        lines += ["", *(f"{name:<15}{number:>11}  ({note})" for name, number, note in figures(summary.statistics))]
     lines += ["", "Notes:", *notes] if decided and notes else []
     return [words.one_line(line) for line in lines]
 

@@ -31,6 +31,7 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.config import RunConfig
 from kingslayer.harness import campaign, search, session
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.maelstrom import run as maelstrom
 from kingslayer.harness.night import run as night
 from kingslayer.harness.night.known import read_known
 from kingslayer.harness.night.plan import Night, read_toml, series_of
@@ -137,6 +138,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(trial, "try_system", stop)
     monkeypatch.setattr(campaign, "execute", stop)
     monkeypatch.setattr(campaign, "check", stop)
+    monkeypatch.setattr(maelstrom, "run", stop)
     monkeypatch.setattr(night, "run_night", stop)
     monkeypatch.setattr(search, "search", accept)
     monkeypatch.setattr(actions, "on_team", stop)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kingslayer.harness.cli import check, findings, lists, new, output, run, serve, trial
+from kingslayer.harness.cli import check, findings, lists, maelstrom, new, output, run, serve, trial
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
 
@@ -47,6 +47,7 @@ def cli() -> None:
 for command in (
     run.run, trial.trial, run.campaign, check.check, check.report, serve.serve, check.export,
     findings.shrink, findings.triage, lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
+    maelstrom.maelstrom,
 ):  # fmt: skip
     cli.add_command(command)
 

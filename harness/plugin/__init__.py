@@ -155,6 +155,15 @@ def cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
 
 
 @pytest.fixture
+def maelstrom(pytestconfig: pytest.Config) -> Callable[..., Any]:
+    """A function that tests a program that speaks Maelstrom's protocol, and raises unless the run is valid."""
+    from kingslayer.harness.plugin.programs import Maelstrom
+
+    time_limit, seed = (_value(pytestconfig, name) for name in ("cluster-time-limit", "cluster-seed"))
+    return Maelstrom(_store(pytestconfig), time_limit=time_limit, seed=seed)
+
+
+@pytest.fixture
 def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     """A function that runs a workload under faults, and raises AnomalyFound or Inconclusive unless it is valid."""
     config: pytest.Config = request.config

@@ -127,6 +127,8 @@ def _read(path: Path, kind: str) -> tuple[Case, str, float]:
     record, summary = folder.record(), folder.summary()
     if record is None or summary is None:
         raise UsageError(f"{path} is no folder of a finished run", "give one like store/latest")
+    if record.config.replay:
+        raise UsageError("only runs of `kingslayer run` can be shrunk", f"repeat this one: {record.config.replay}")
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
     events = folder.history().events

@@ -11,6 +11,9 @@ import msgspec
 
 from kingslayer.errors import UsageError
 
+MAELSTROM = "maelstrom"
+"""The `system` of the runs of `kingslayer maelstrom test`."""
+
 
 class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     """All settings of a run. The same settings, with the same seed, plan the same operations and faults.
@@ -36,6 +39,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         client_processes: number of processes that hold the clients. 0 keeps them in the harness, unless a fault
             freezes them.
         schedule: file with the exact faults of the run. "" plans them from the seed.
+        replay: the command line of a run that `kingslayer run` cannot do.
     """
 
     system: str
@@ -55,6 +59,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     options: dict[str, Any] = {}
     client_processes: int = 0
     schedule: str = ""
+    replay: str = ""
 
     def __post_init__(self) -> None:
         """Refuse times and rates that are no number, negative or without end.
@@ -81,6 +86,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def command(self) -> str:
         """Return the command line that replays this run."""
+        if self.replay:
+            return self.replay
         name = f"{self.system}:{self.version}" if self.version else self.system
         words = ["kingslayer", "run", name, "--nodes", str(self.nodes), "--workload", self.workload]
         if self.nemesis or not self.schedule:
@@ -161,7 +168,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         name, started: the run is stored in store/<name>/<started>.
         nodes: address of each node by its name.
         versions: of kingslayer, Python, the Linux kernel, the backend and the system.
-        settings: of the servers, as far as they were drawn from the seed.
+        settings: of the servers, as far as they were drawn from the seed; or the options of a Maelstrom test.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
     """

@@ -7,6 +7,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from kingslayer.traffic import Message, Statistics
+
 Status = Literal["valid", "invalid", "unknown"]
 
 
@@ -69,6 +71,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         cycle: if the operations contradict each other in a circle, the steps of this circle.
         blame: the wrong operation. Without it, that is the operation of the witness that ended last.
         holds: who certainly held what, if the proof rests on that.
+        messages: that led to it, if the harness was the network.
     """
 
     checker: str
@@ -80,6 +83,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     cycle: tuple[Link, ...] | msgspec.UnsetType = msgspec.UNSET
     blame: Blame | msgspec.UnsetType = msgspec.UNSET
     holds: tuple[Held, ...] | msgspec.UnsetType = msgspec.UNSET
+    messages: tuple[Message, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,6 +184,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
         files: the verdict on each file; only if several were checked together.
+        statistics: of messages and latencies; only if the harness was the network.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]
@@ -197,6 +202,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     reasons: tuple[str, ...] = ()
     interrupted: bool = False
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def exit_code(self) -> int:

@@ -18,6 +18,8 @@ from kingslayer.checkers import checker_for, of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.transactions.levels import LEVELS
 from kingslayer.clock import UNTIMED
+from kingslayer.harness.maelstrom.options import Options
+from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history import History
 from kingslayer.op import Op
 from kingslayer.protocols import Checker
@@ -35,7 +37,10 @@ MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"
 def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
     lines = Path(__file__).with_suffix(".jsonl").read_bytes()
     for kind, workload, events in msgspec.json.Decoder(tuple[str, str, list[Op]]).decode_lines(lines):
-        checkers = workloads.find(workload)({}).checkers() if workload else of_every_run()
+        if workload in WORKLOADS:
+            checkers = checkers_for(Options.parse({"bin": "", "workload": workload, "availability": "total"}))
+        else:
+            checkers = workloads.find(workload)({}).checkers() if workload else of_every_run()
         yield kind, [each for each in checkers if not isinstance(each, FacetRule)], History(events)
     for name, kind, example in models.rows():
         checker = checker_for("list-append", consistency=name) if name in LEVELS else checker_for(name)

@@ -1,0 +1,67 @@
+"""The command that tests programs that speak Maelstrom's protocol. It has Maelstrom's flags."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from kingslayer.harness.cli import options, output
+
+
+@click.group("maelstrom")
+def maelstrom() -> None:
+    """Test programs that speak Maelstrom's protocol."""
+
+
+@maelstrom.command("test")
+@click.argument("args", nargs=-1)
+@click.option("--bin", required=True, metavar="FILE", help="The program of a node.")
+@click.option(
+    "-w",
+    "--workload",
+    metavar="NAME",
+    help="echo, unique-ids, broadcast, g-set, g-counter, pn-counter, lin-kv (default), txn-list-append, "
+    "txn-rw-register or kafka.",
+)
+@click.option("--node-count", metavar="N", help="Number of nodes, named n0, n1, …")
+@click.option("--nodes", metavar="NAMES", help="Names of the nodes, without --node-count. Default: n1,n2,n3,n4,n5.")
+@click.option("-n", "--node", multiple=True, metavar="NAME", help="The same, one name at a time.")
+@click.option("--concurrency", metavar="N", help="Number of clients; 2n is two for each node. Default: 1n.")
+@click.option("--time-limit", metavar="SECONDS", help="How long clients send requests. Default: 60.")
+@click.option("--recovery-time", metavar="SECONDS", help="Quiet time before the final reads. Default: 10.")
+@click.option("--rate", metavar="N", help="Requests per second, of all clients together. Default: 5.")
+@click.option("--latency", metavar="MS", help="Mean delay of messages between servers. Default: 0.")
+@click.option("--latency-dist", metavar="NAME", help="constant (default), uniform or exponential.")
+@click.option("--loss", metavar="SHARE", help="Share of the messages between nodes that are lost. Default: 0.")
+@click.option("--nemesis", metavar="FAULT", help="partition, or none (default).")
+@click.option("--nemesis-interval", metavar="SECONDS", help="Rough length of partitions and of pauses. Default: 10.")
+@click.option("--availability", metavar="SHARE", help="Share of the requests that must succeed: 0 to 1, or total.")
+@click.option("--consistency-models", metavar="NAMES", help="Of transactions. Default: strict-serializable.")
+@click.option("--topology", metavar="NAME", help="Of broadcast: grid (default), line, tree2, tree3, tree4 or total.")
+@click.option("--key-count", metavar="N", help="Keys in use at a time, in transactions and kafka. Default: 10.")
+@click.option("--max-txn-length", metavar="N", help="Reads and writes in a transaction. Default: 4.")
+@click.option("--max-writes-per-key", metavar="N", help="Then a new key takes its place. Default: 16.")
+@click.option("--log-stderr", is_flag=True, help="Print what the nodes log.")
+@click.option("--log-net-send", is_flag=True, help="Print each message when it is sent.")
+@click.option("--log-net-recv", is_flag=True, help="Print each message when it arrives.")
+@click.option("--test-count", default=1, metavar="N", type=click.IntRange(1), help="Try N seeds, until a run fails.")
+@click.option("--seed", metavar="N", help="Seed of requests, delays, losses and partitions. By default a new one.")
+@options.STORE
+@options.AS_JSON
+def test(node: tuple[str, ...], test_count: int, store: Path, as_json: bool, **flags: Any) -> int:
+    """Run a program as the nodes of a cluster, and check it.
+
+    The nodes read and write JSON lines, and kingslayer is their network. Each node gets ARGS as its arguments.
+    """
+    from msgspec.structs import replace
+
+    from kingslayer.harness.maelstrom.options import Options
+    from kingslayer.harness.maelstrom.run import run
+
+    chosen = Options.parse(flags | {"nodes": ",".join(node) or flags["nodes"]})
+    for seed in range(chosen.seed, chosen.seed + test_count):
+        if code := run(replace(chosen, seed=seed), store, output.Console(as_json=as_json)).summary.exit_code:
+            return code
+    return 0

@@ -1,0 +1,51 @@
+"""The fixture `maelstrom`: tests of programs that speak Maelstrom's protocol."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kingslayer.errors import HarnessError
+from kingslayer.harness.interrupt import Interrupted
+from kingslayer.harness.maelstrom.options import Options
+from kingslayer.harness.maelstrom.run import MaelstromResult, run
+from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.runs import require_valid
+
+
+class Maelstrom:
+    """Tests programs for one test.
+
+    Args:
+        store: the folder that keeps the runs.
+        defaults: values of options that a call leaves out.
+    """
+
+    def __init__(self, store: Path, **defaults: Any) -> None:
+        self._store, self._defaults = store, defaults
+
+    def __call__(self, program: str | Path, *args: str, nodes: int | None = None, **flags: Any) -> MaelstromResult:
+        """Run a program as the nodes of a cluster, and return the run if it is valid.
+
+        Args:
+            program, args: the command of a node.
+            nodes: how many there are.
+            flags: those of `kingslayer maelstrom test`, such as workload="broadcast" or time_limit=20.
+
+        Raises:
+            AnomalyFound: the program broke a promise.
+            Inconclusive: the run proves nothing.
+            HarnessError: an option is wrong, or a node does not start, ends, or breaks the protocol.
+        """
+        __tracebackhide__ = True
+        given = self._defaults | {"bin": str(program), "args": [*map(str, args)], "node_count": nodes} | flags
+        try:
+            result = run(Options.parse(given), self._store, Log())
+        except Interrupted as error:
+            pytest.exit(error.message, returncode=pytest.ExitCode.INTERRUPTED)
+        except HarnessError as error:
+            raise error.with_traceback(None) from None  # our frames would hide the message
+        require_valid(result, "")
+        return result

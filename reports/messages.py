@@ -1,0 +1,75 @@
+"""Messages in a report: the diagram of an anomaly as plain data, and the figures of a run in words."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from kingslayer.reports import words
+from kingslayer.traffic import Message, Statistics
+
+ROW: Final = 22
+COLUMN: Final = 88
+LEFT: Final = 120
+LABEL_CHARS: Final = 64
+LABEL_WIDTH: Final = 480
+
+
+class Arrow(NamedTuple):
+    """A message from (x1, y1) to (x2, y2). `style` is "lost", "wrong" or ""; `label` is the beginning of `text`."""
+
+    x1: float
+    y1: float
+    x2: float
+    y2: float
+    style: str
+    time: str
+    label: str
+    text: str
+
+
+class Diagram(NamedTuple):
+    """A sequence diagram, in pixels. `columns` has the x of each client, node and service. Time runs downwards."""
+
+    width: int
+    height: int
+    label_x: int
+    columns: dict[str, int]
+    arrows: tuple[Arrow, ...]
+
+
+def draw_messages(messages: Sequence[Message]) -> Diagram | None:
+    """Return the diagram of messages that are in the order of their sending; None if there are none.
+
+    Each message leaves in a row of its own. It arrives below all messages that were sent before its arrival.
+    """
+    if not messages:
+        return None
+    names = dict.fromkeys(name for each in messages for name in (each.sender, each.receiver))
+    ordered = sorted(names, key=lambda name: (not name.startswith("process "), len(name), name))
+    columns = {name: LEFT + COLUMN * at for at, name in enumerate(ordered)}
+    arrows = []
+    for row, each in enumerate(messages):
+        passed = sum(other.sent_ns < each.arrived_ns for other in messages[row + 1 :])
+        x, y, reach = columns[each.sender], ROW * (row + 2), 0.8 if each.lost else 1
+        end = (x + (columns[each.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
+        style = "lost" if each.lost else "wrong" if each.wrong else ""
+        text = f"lost on the way to {each.receiver}: {each.text}" if each.lost else each.text
+        arrows.append(Arrow(x, y, *end, style, f"{each.sent_ns / words.NS:.4f} s", words.cut(text, LABEL_CHARS), text))
+    label_x = max(columns.values()) + COLUMN // 3
+    return Diagram(label_x + LABEL_WIDTH, ROW * (len(messages) + 2), label_x, columns, tuple(arrows))
+
+
+def figures(found: Statistics) -> list[tuple[str, str, str]]:
+    """Return the figures of a run as (name, number, note)."""
+    latencies = {"latency": found.latencies_ms, "stable latency": found.stable_latencies_ms}
+    return [
+        ("messages", f"{found.messages:,}", f"{found.server_messages:,} of servers, {found.lost_messages:,} lost"),
+        ("msgs-per-op", f"{found.server_msgs_per_op:.2f}", f"of servers; {found.msgs_per_op:.2f} with clients"),
+        ("availability", f"{found.ok_fraction:.5g}", "share of ok operations"),
+        *(
+            (name, f"{ms.median:,.1f} ms", f"median; p95 {ms.p95:,.1f}, p99 {ms.p99:,.1f}, max {ms.max:,.1f}")
+            for name, ms in latencies.items()
+            if ms is not None
+        ),
+    ]

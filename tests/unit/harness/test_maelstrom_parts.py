@@ -1,0 +1,174 @@
+"""Options, services, network and clients of Maelstrom tests, and short runs of real programs."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import sys
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from kingslayer.errors import AnomalyFound, ContractError, OpError, UsageError
+from kingslayer.harness.check import check
+from kingslayer.harness.maelstrom import run
+from kingslayer.harness.maelstrom.client import Complaints, Connection
+from kingslayer.harness.maelstrom.network import Body, Network, Packet
+from kingslayer.harness.maelstrom.options import Options
+from kingslayer.harness.maelstrom.services import services
+from kingslayer.harness.maelstrom.topology import topology
+from kingslayer.harness.maelstrom.workloads import Broadcast
+from kingslayer.harness.plugin.programs import Maelstrom
+from kingslayer.harness.stop import Stop
+from kingslayer.harness.store import RunFolder
+from kingslayer.op import Call
+from tests.source import ROOT
+
+NODE = (sys.executable, "-S", str(ROOT / "examples/maelstrom_node.py"))
+
+
+def test_the_command_repeats_the_options() -> None:
+    """Flags are read as Maelstrom reads them, and the command line has all that differ from the defaults."""
+    given = {"bin": "a b", "node_count": "3", "concurrency": "2n", "availability": "total", "seed": 4, "args": ["-v"]}
+    options = Options.parse(given)
+    assert (options.names, options.clients) == (["n0", "n1", "n2"], 6)
+    assert options.command().endswith("--bin 'a b' --node-count 3 --concurrency 2n --availability 1 --seed 4 -- -v")
+
+
+@pytest.mark.parametrize(
+    "pair", ["workload=raft", "rate=nan", "concurrency=0n", "nemesis=kill", "availability=2", "nodes=../x", "speed=1"]
+)
+def test_a_wrong_option_is_named(pair: str) -> None:
+    """The error says which option is wrong."""
+    name, value = pair.split("=")
+    with pytest.raises(UsageError, match=name):
+        Options.parse({"bin": "node", name: value})
+
+
+def test_topologies() -> None:
+    """Each shape gives five nodes the neighbours that its name says."""
+    shapes = {"grid": "db eca b ae bd", "line": "b ac bd ce d", "tree": "bc ade a b b", "tree3": "bcd ae a a b"}
+    assert {shape: " ".join(map("".join, topology(shape, "abcde").values())) for shape in shapes} == shapes
+
+
+@pytest.mark.parametrize(("name", "is_fresh", "is_monotonic"), [("lin-kv", 1, 1), ("seq-kv", 0, 1), ("lww-kv", 0, 0)])
+def test_stores_are_as_weak_as_their_names(name: str, is_fresh: int, is_monotonic: int) -> None:
+    """Only lin-kv has no old reads, only lww-kv goes back, and all of them converge."""
+    store, read, seen = services(Random(1))[name], {"type": "read", "key": [1]}, []
+    for value in range(100):
+        store.answer("n1", {"type": "write", "key": [1], "value": value})
+        seen.append(store.answer("n2", read).get("value", -1))
+    assert (seen == [*range(100)], seen == sorted(seen)) == (is_fresh, is_monotonic)
+    assert [store.answer("n3", read).get("value") for _ in range(60)][50:] == [99] * 10
+
+
+def test_compare_and_set() -> None:
+    """It creates a key only on request, and tells true from 1."""
+    store, cas = services(Random(1))["seq-kv"], {"type": "cas", "key": "k", "from": True, "to": 1}
+    requests = [cas, cas | {"create_if_not_exists": True}, cas, cas | {"from": 1}]
+    assert [store.answer("n1", each).get("code") for each in requests] == [20, None, 22, None]
+
+
+def test_faults_hit_only_messages_between_nodes() -> None:
+    """A partition drops a message that is on its way, and clients are not delayed."""
+
+    async def senders() -> list[str]:
+        network = Network(Options(bin="", seed=1, latency=1), int, io.BytesIO(), print, Stop())
+        arrived: asyncio.Queue[Packet] = asyncio.Queue()
+        network.receivers["n1"] = arrived.put_nowait
+        for src in ("n2", "n3", network.add_client(print)):
+            network.send(src, "n1", {})
+        network.cut = {"n1": frozenset({"n2"})}
+        return [(await arrived.get()).sender for _ in range(2)]
+
+    assert asyncio.run(senders()) == ["c0", "n3"]
+
+
+@pytest.mark.parametrize(
+    ("reply", "outcome"),
+    [
+        ({"type": "read_ok", "messages": None, "more": 1}, "[]"),
+        ({"type": "error", "code": 11}, "Refused: error 11"),
+        ({"type": "error", "code": 13}, "Indefinite: error 13"),
+        ({"type": "error"}, "Indefinite: error"),
+        ({"type": "read_ok", "messages": 3}, 'Indefinite: node n1, line 7 of stdout: expected a list in "messages"'),
+        ({"type": "read"}, 'Indefinite: node n1, line 7 of stdout: expected the type "read_ok"'),
+    ],
+)
+def test_outcomes_of_replies(reply: Body, outcome: str) -> None:
+    """Only a definite error is a failure, and a malformed reply is explained."""
+
+    async def read() -> Any:
+        network = Network(options := Options(bin="", seed=1), int, io.BytesIO(), print, Stop())
+        network.receivers["n1"] = lambda _: network.send("n1", "c0", reply | {"in_reply_to": 1}, line=7)
+        try:
+            return await Broadcast(options).perform(Connection(network, "n1", Complaints(print)), Call("read"))
+        except OpError as error:
+            return f"{type(error).__name__}: {error}"
+
+    assert str(asyncio.run(read())).startswith(outcome)
+
+
+@pytest.mark.parametrize(
+    ("script", "message"),
+    [
+        ("echo; echo hello; sleep 99", "node n0, line 2 of stdout: expected one JSON object, but got: hello"),
+        (r"printf '\377\n'; sleep 99", "expected one JSON object"),
+        ("""echo '{"src": "n0", "body": {}}'; sleep 99""", "missing required field `dest`"),
+        ("""echo '{"src": "n0", "dest": "n7", "body": {}}'; sleep 99""", 'or a service as "dest"'),
+        ("echo oops >&2; exit 3", "node n0 .* 3 before the test was over; its last line on stderr: oops"),
+    ],
+)
+def test_a_broken_program_is_explained(tmp_path: Path, script: str, message: str) -> None:
+    """The error names the node and what it did."""
+    with pytest.raises(ContractError, match=message):
+        Maelstrom(tmp_path)("sh", "-c", script, nodes=1)
+
+
+def test_a_program_that_does_not_start_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It may be missing, not executable, without its #! line, or silent."""
+    maelstrom, path = Maelstrom(tmp_path), tmp_path / "node"
+    with pytest.raises(UsageError, match="no such program"):
+        maelstrom(path)
+    path.write_text("print(1)")
+    with pytest.raises(UsageError, match="chmod"):
+        maelstrom(path)
+    path.chmod(0o700)
+    with pytest.raises(UsageError, match="does not start"):
+        maelstrom(path)
+    monkeypatch.setattr(run, "INIT_S", 0.05)
+    with pytest.raises(ContractError, match='n0 did not answer "init"'):
+        maelstrom("sleep", "99", nodes=1)
+
+
+def test_a_slow_node_gets_init_alone(tmp_path: Path) -> None:
+    """The message of a faster node waits until the slow one has written something."""
+    script = """read init
+        case $init in *'"dest":"n0"'*) echo '{"src": "n0", "dest": "n1", "body": {}}'; sleep 99;; esac
+        read -t 0.2 early && exit 1
+        echo; read late; exit 7"""
+    with pytest.raises(ContractError, match=r"n1 .* 7 before"):
+        Maelstrom(tmp_path)("bash", "-c", script, nodes=2)
+
+
+def test_a_correct_program_passes(tmp_path: Path) -> None:
+    """Its messages are counted: each id costs a request to lin-tso and the reply."""
+    flags: dict[str, Any] = {"workload": "unique-ids", "nemesis": "partition", "availability": "total"}
+    result = Maelstrom(tmp_path)(*NODE, "unique-ids", nodes=2, time_limit=2, rate=50, **flags)
+    assert result.statistics.server_msgs_per_op == 2
+    assert [fault.verified for fault in result.summary.faults] == [True]
+
+
+def test_the_witness_shows_the_lost_message(tmp_path: Path) -> None:
+    """The diagram has the two operations and the gossip that was dropped, and the stored run can be checked again."""
+    maelstrom = Maelstrom(tmp_path, workload="broadcast", time_limit=1, rate=50, recovery_time=0, seed=1)
+    with pytest.raises(AnomalyFound, match="lost element"):
+        maelstrom(*NODE, "broadcast", "wrong", nodes=2, loss=1)
+    summary = RunFolder(tmp_path / "latest").summary()
+    assert summary is not None
+    shown = {each.text.split()[0]: (each.lost, each.wrong) for each in summary.anomalies[0].messages or ()}
+    assert shown == {"broadcast": (0, 0), "broadcast_ok": (0, 0), "gossip": (1, 0), "read": (0, 0), "read_ok": (0, 1)}
+    assert "lost on the way to" in (tmp_path / "latest/report.html").read_text()
+    assert check(tmp_path / "latest", "", None, print)[0].verdict == "invalid"
