@@ -29,6 +29,11 @@ class Rate(NamedTuple):
         return (self.hits + 1) / (self.runs + 2)
 
     @property
+    def cautious(self) -> float:
+        """The share of hits after two more misses. So a few lucky runs do not count for much."""
+        return self.hits / (self.runs + 2)
+
+    @property
     def repeats(self) -> int:
         """How many runs a regression test needs."""
         return math.ceil(math.log(MISS) / math.log(1 - self.estimate))

@@ -8,7 +8,7 @@ from typing import Final
 from kingslayer.harness.shrink.cases import REDUCTIONS, Case, guesses
 from kingslayer.harness.shrink.rates import Rate, decide
 
-WANTED_MIN: Final = 0.4
+WANTED_MIN: Final = 0.35
 WANTED_MAX: Final = 0.8
 """The bounds of the rate that a candidate must keep. A test for a lower rate would need too many runs."""
 
@@ -71,5 +71,5 @@ class Shrinker:
 
     def _take(self, case: Case, rate: Rate, word: str) -> None:
         """Go on from this case. The wanted rate never falls, or many small losses would add up."""
-        self.case, self._wanted = case, min(WANTED_MAX, max(self._wanted, rate.estimate))
+        self.case, self._wanted = case, min(WANTED_MAX, max(self._wanted, rate.cautious))
         self._tell(f"{word:<8} {rate!s:>8}  {case}")

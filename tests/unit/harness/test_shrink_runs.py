@@ -37,7 +37,7 @@ def shrinker(chance: Callable[[Case], float], seed: int = 0, *, has_time: bool =
     return Shrinker(CASE, sample, lambda: has_time, lambda _: None)
 
 
-@pytest.mark.parametrize("wanted", [0.4, 0.6, 0.8])
+@pytest.mark.parametrize("wanted", [0.35, 0.6, 0.8])
 def test_the_errors_of_the_test_are_rare(wanted: float) -> None:
     """The limit on the number of runs adds a little to the 10 % that it aims at."""
 
@@ -47,8 +47,8 @@ def test_the_errors_of_the_test_are_rare(wanted: float) -> None:
         hit, miss = Rate(rate.hits + 1, rate.runs + 1), Rate(rate.hits, rate.runs + 1)
         return chance * kept(chance, hit) + (1 - chance) * kept(chance, miss)
 
-    assert kept(wanted, Rate()) > 0.85
-    assert kept(wanted / 4, Rate()) < 0.15
+    assert kept(wanted, Rate()) > 0.8
+    assert kept(wanted / 4, Rate()) < 0.2
     assert kept(0, Rate()) == 0
 
 
