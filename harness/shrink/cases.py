@@ -141,5 +141,5 @@ def fewer_keys(case: Case) -> Iterator[Case]:
             yield case.changed(options=options | {"keys": count})
 
 
-REDUCTIONS: Final = (fewer_seconds, fewer_faults, fewer_nodes, fewer_clients, fewer_keys)
-"""Time comes first, because it makes all later runs cheaper."""
+REDUCTIONS: Final = (fewer_seconds, fewer_faults, fewer_seconds, fewer_nodes, fewer_clients, fewer_keys)
+"""Time comes first, and again after the faults, because it makes all later runs cheaper."""
