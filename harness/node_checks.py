@@ -73,6 +73,8 @@ def differences(before: Condition, after: Condition) -> list[str]:
     found = []
     for part in before.keys() & after.keys():
         had, has = Counter(before[part]), Counter(after[part])
+        if part == "strays":  # a program that ran detached before the faults may start and end processes at any time
+            had, has = Counter(), Counter(name for name in after[part] if name not in had)
         found += [f"{part}: has {item}" for item in (has - had).elements()]
         found += [f"{part}: no longer has {item}" for item in (had - has).elements()]
     found.sort()

@@ -20,7 +20,7 @@ CAPABILITY_VERSION_3 = 0x20080522
 PR_CAP_AMBIENT = 47
 PR_CAP_AMBIENT_RAISE = 2
 PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
-UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+UNSHARE = ("unshare", "--net", "--ipc", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 """Creates a node: its own network and mounts, and processes that end with the first one."""
 
 LIBC = ctypes.CDLL(None, use_errno=True)

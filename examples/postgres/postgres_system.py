@@ -27,7 +27,9 @@ test -e data || {
   LD_PRELOAD=libnss_wrapper.so "$2/initdb" --username=test --no-locale --encoding=UTF8 --auth=trust new &&
   echo 'host all all all trust' >> new/pg_hba.conf && mv new data || exit
 }
-exec "$2/postgres" -D data -c listen_addresses='*' -c unix_socket_directories= -c deadlock_timeout=10ms
+# With mmap, a server that is killed leaves nothing in /dev/shm.
+exec "$2/postgres" -D data -c dynamic_shared_memory_type=mmap \
+  -c listen_addresses='*' -c unix_socket_directories= -c deadlock_timeout=10ms
 """
 
 CREATE = "CREATE TABLE IF NOT EXISTS pairs (key text PRIMARY KEY, value jsonb NOT NULL)"

@@ -164,3 +164,10 @@ def test_a_wrong_pattern_is_an_error_of_the_system(tmp_path: Path) -> None:
     """A pattern that is not a regular expression is a ContractError."""
     with pytest.raises(ContractError, match="not a regular expression"):
         recorded(Scripted([(7, "aa"), (7, "aa")], {"panic": "("}), tmp_path)
+
+
+def test_detached_programs_of_the_system_are_no_difference() -> None:
+    """A program that ran detached before the faults may have any number of processes, but a new one is reported."""
+    before = {"strays": ["postgres"]}
+    assert differences(before, {"strays": []}) == []
+    assert differences(before, {"strays": ["postgres", "postgres", "sleep"]}) == ["strays: has sleep"]
