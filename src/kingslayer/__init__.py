@@ -48,6 +48,7 @@ if TYPE_CHECKING:
         Watch,
     )
     from kingslayer.harness.check import check
+    from kingslayer.harness.functions.run import Workers
     from kingslayer.harness.plugin.runs import RunWorkload
     from kingslayer.harness.runner import Observer, Progress, Result
     from kingslayer.harness.session import run
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
 _NAMES = {
     "kingslayer.checkers": "checker_for",
     "kingslayer.harness.check": "check",
+    "kingslayer.harness.functions.run": "Workers",
     "kingslayer.config": "RunConfig Schedule Step",
     "kingslayer.errors": "AnomalyFound ClusterError ContractError Definite FaultError HarnessError HistoryError "
     "Inconclusive Indefinite InternalError OpError UsageError",
@@ -98,7 +100,7 @@ __all__ = [
     "Inconclusive", "Indefinite", "InternalError", "Leadership", "Lease", "Leases", "Lock", "Member", "Membership",
     "Node", "NodeDigest", "NodeStatus", "Observer", "Op", "OpError", "Progress", "Register", "Result",
     "RunConfig", "RunWorkload", "Schedule", "StandingCluster", "Step", "Summary", "System", "Task",
-    "TaskStatus", "Tasks", "Unavailable", "UsageError", "Verdict", "Watch", "check", "checker_for", "run",
+    "TaskStatus", "Tasks", "Unavailable", "UsageError", "Verdict", "Watch", "Workers", "check", "checker_for", "run",
 ]  # fmt: skip
 
 

@@ -1,0 +1,1 @@
+"""Runs of a user's own claim, lock and leader functions, in this process and without a cluster."""

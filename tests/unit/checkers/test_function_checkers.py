@@ -1,0 +1,128 @@
+"""The checkers of users' own functions: each anomaly beside its valid twin, and a search through all orders."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec import UNSET
+
+from kingslayer.checkers.functions.delivery import Delivery
+from kingslayer.checkers.functions.holders import OneHolder
+from tests.unit.checkers.histories import Did, history
+
+
+def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did:
+    """Return an operation on the task t, the lock or the leadership."""
+    key = "t" if f in ("submit", "complete", "fail", "die") else None
+    return Did(f, key, None, kind, UNSET if kind == "fail" else "t" if f == "claim" else None, begin, end, process)
+
+
+def kinds(checker: OneHolder | Delivery, *ops: Did) -> list[str]:
+    """Return the kinds of the anomalies."""
+    return [anomaly.kind for anomaly in checker.check(history(ops)).anomalies]
+
+
+@pytest.mark.parametrize(
+    ("take", "give", "kind"),
+    [("claim", "fail", "double claim"), ("acquire", "release", "double grant"), ("lead", "die", "two leaders at once")],
+)
+def test_a_second_holder(take: str, give: str, kind: str) -> None:
+    """A second grant is an anomaly unless the first one may have been given back, or may have expired."""
+    both = did(0, take, 0, 2), did(1, take, 3, 5)
+    assert kinds(OneHolder(), *both, did(0, give, 6, 7)) == [kind]
+    assert kinds(OneHolder(), *both, did(0, give, 4, 7, "info")) == []
+    assert kinds(OneHolder(6), *both) == [kind]
+    assert kinds(OneHolder(5), *both) == []
+
+
+def test_a_claim_after_the_completion() -> None:
+    """Only a completion that was acknowledged in time forbids further claims."""
+    both = did(0, "claim", 0, 1), did(1, "claim", 8, 9)
+    assert kinds(OneHolder(4), *both, did(0, "complete", 2, 3)) == ["claimed after its completion"]
+    assert kinds(OneHolder(4), *both, did(0, "complete", 2, 5)) == []
+    assert kinds(OneHolder(), *both, did(0, "complete", 2, 3, "info")) == []
+    assert kinds(OneHolder(), *both, did(0, "complete", 2, 3, "fail")) == []
+
+
+def test_late_releases_count_only_if_the_owner_is_checked() -> None:
+    """A late release may free the second holder's lock, whose punctual release then frees the third one's."""
+    ops = [did(0, "acquire", 0, 1), did(1, "acquire", 21, 22), did(0, "release", 23, 24), did(2, "acquire", 25, 26)]
+    ops += [did(1, "release", 27, 28), did(3, "acquire", 29, 30)]
+    assert kinds(OneHolder(20, checks_owner=True), *ops) == ["double grant"]
+    assert kinds(OneHolder(20), *ops) == []
+    assert kinds(OneHolder(20), *ops, did(4, "acquire", 31, 32)) == ["double grant"]
+
+
+@pytest.mark.parametrize(("workers", "turns", "status"), [(2, 5, "valid"), (1, 5, "unknown"), (2, 4, "unknown")])
+def test_workers_must_take_turns(workers: int, turns: int, status: str) -> None:
+    """A few grants, or those to a single worker, are no evidence."""
+    ops = [did(n // 2 % workers, ("acquire", "release")[n % 2], n, n + 0.5) for n in range(2 * turns)]
+    assert OneHolder().check(history(ops)).status == status
+
+
+def test_a_lost_task() -> None:
+    """A task is lost only if it certainly waited while workers kept asking."""
+    empty = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
+    submit, claim, check = did(0, "submit", 0, 1), did(1, "claim", 2, 3), Delivery(10)
+    assert kinds(check, submit, *empty) == ["lost task"]
+    assert kinds(check, did(0, "submit", 0, 1, "info"), *empty) == []
+    assert kinds(check, submit, did(1, "claim", 2, 3, "info"), *empty) == []
+    assert kinds(check, submit, claim, did(1, "fail", 4, 5), *empty) == []
+    assert kinds(check, submit, claim, did(1, "die", 4, 5), *empty) == ["lost task"]
+    assert kinds(check, submit, claim, did(1, "die", 4, 5), did(2, "claim", 6, 7), *empty) == []
+    for weak in (empty[:5], [empty[0], empty[-1]], [each._replace(answer=UNSET) for each in empty]):
+        assert check.check(history([submit, *weak])).status == "unknown"
+
+
+@given(st.lists(st.tuples(st.sampled_from(["ok", "info"]), st.sampled_from(["ok", "info", ""])), max_size=4))
+@settings(max_examples=40, deadline=None)
+def test_delivery_agrees_with_a_search(fates: list[tuple[str, str]]) -> None:
+    """A task is lost exactly if no choice of tasks for the claims of unknown outcome empties the queue."""
+    ops = [Did("submit", str(n), None, fate[0], None, 0, 1) for n, fate in enumerate(fates)]
+    ops += [Did("claim", None, None, fate[1], str(n), 2, 3) for n, fate in enumerate(fates) if fate[1]]
+    queues = [{op.key for op in ops if (op.f, op.kind) == ("submit", "ok")}]
+    for op in ops[len(fates) :]:
+        queues = [queue - {task} for queue in queues for task in ([op.answer] if op.kind == "ok" else [None, *queue])]
+    ops += [Did("claim", None, None, "fail", None, at, at + 0.5) for at in range(10, 22)]
+    assert bool(kinds(Delivery(10), *ops)) == all(queues)
+
+
+def explained(left: frozenset[Did], rules: OneHolder, now: float = 0, owner: object = None, free: float = 0) -> bool:
+    """Return whether a correct queue can do these operations in some order. Its task can be claimed from `free` on."""
+    for op in left:
+        at = max(now, op.begin, free if op.f == "claim" else 0)
+        states: list[tuple[object, float]] = [(owner, free)]
+        if op.f == "claim":
+            states = [(op.process, op.begin + (rules.timeout_s or math.inf))]
+        elif owner == op.process or not rules.checks_owner:
+            may_do_nothing = owner != op.process or op.end > free
+            states = [(None, math.inf if op.f == "complete" else 0), *states[:may_do_nothing]]
+            if op.kind == "info":  # the claim may end with the worker's connection
+                states.append((None, 0))
+        if (at <= op.end or op.kind == "info") and any(explained(left - {op}, rules, at, *each) for each in states):
+            return True
+    return all(op.kind == "info" for op in left)
+
+
+TURNS = st.tuples(
+    st.lists(st.integers(0, 20), min_size=4, max_size=4, unique=True).map(sorted),
+    st.sampled_from(["fail", "fail", "complete"]),
+    st.sampled_from(["ok", "ok", "info"]),
+)
+
+
+@given(st.lists(TURNS, min_size=2, max_size=4), st.sampled_from([None, 3, 8]), st.booleans())
+@settings(max_examples=150, deadline=None)
+def test_holders_agree_with_a_search(turns: list[tuple[list[int], str, str]], timeout: int | None, owner: bool) -> None:
+    """No order explains an anomaly; and without a timeout, every history without such an order has one."""
+    ops = []
+    for process, ((a, b, c, d), f, kind) in enumerate(turns):
+        ops += [did(process, "claim", a, b), did(process, f, c, d, kind)]
+    checker = OneHolder(timeout, owner)
+    if kinds(checker, *ops):
+        assert not explained(frozenset(ops), checker)
+    elif timeout is None:
+        assert explained(frozenset(ops), checker)
