@@ -10,6 +10,7 @@ from kingslayer.checkers.every_run.server_ends import LOOP_ENDS
 from kingslayer.errors import HarnessError
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.recorder import Recorder
+from kingslayer.harness.recovery import broken_disk
 from kingslayer.op import GROWTH
 from kingslayer.protocols import Node
 
@@ -59,6 +60,8 @@ async def _supervise(cluster: Cluster, node: Node) -> None:
     """Start a server again until it lives. One that has not ended lately is not waited for."""
     for _ in range(LOOP_ENDS):
         if await node.state() == "dead":
+            if await broken_disk(node):  # its crashes would be the fault of this machine
+                return
             await cluster.restart(node.name)
         elif not any(end.ago_ns < LIVES_S * 1e9 for end in await node.ends()):
             return

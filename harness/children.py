@@ -21,20 +21,24 @@ from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.verdict import Summary
 
-COMMAND: Final = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()")
+COMMAND: Final = (sys.executable, "-P", "-c", "from kingslayer.harness.cli.main import main; main()")
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """One run: its configuration, its result, and how many seconds its process took."""
+    """One run: its configuration, its result, and how many seconds its process took.
+
+    `variant` tells rows apart that differ only in other settings than system, workload and faults.
+    """
 
     config: RunConfig
     summary: Summary
     seconds: float = 0.0
+    variant: str = ""
 
     @property
     def combination(self) -> tuple[str, str, str]:
         """See `combination`."""
-        return combination(self.config)
+        return combination(self.config, self.variant)
 
     def line(self) -> str:
         """Return one line that says how the run ended."""
@@ -44,10 +48,10 @@ class Outcome(msgspec.Struct, frozen=True):
         return f"{what}: {why}" if why else what
 
 
-def combination(config: RunConfig) -> tuple[str, str, str]:
-    """Return the system with its version, the workload, and the families of faults."""
+def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
+    """Return the system with its version, the workload with its variant, and the families of faults."""
     system = f"{config.system}:{config.version}" if config.version else config.system
-    return system, config.workload, ",".join(config.nemesis) or "none"
+    return system, f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"
 
 
 class Children:
@@ -65,8 +69,9 @@ class Children:
 
     @contextlib.contextmanager
     def stopping(self) -> Iterator[None]:
-        """Call `stop` on Ctrl-C and SIGTERM inside the block."""
-        before = {number: signal.signal(number, self.stop) for number in (signal.SIGINT, signal.SIGTERM)}
+        """Call `stop` on Ctrl-C, SIGTERM and SIGHUP inside the block. Under nohup, SIGHUP stays ignored."""
+        hangup = () if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else (signal.SIGHUP,)
+        before = {number: signal.signal(number, self.stop) for number in (signal.SIGINT, signal.SIGTERM, *hangup)}
         try:
             yield
         finally:

@@ -21,6 +21,7 @@ from kingslayer.errors import HarnessError, describe
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.recorder import Recorder
 from kingslayer.op import READY
+from kingslayer.protocols import Node
 
 T = TypeVar("T")
 
@@ -164,7 +165,7 @@ class _Watch:
             waited_s=round(waited_s, 1),
             log=await self._log(),
             member=await self._is_member(),
-            excuse=busy or (self._refusal if state == "dead" else "") or await self._broken_disk(),
+            excuse=busy or (self._refusal if state == "dead" else "") or await broken_disk(self._node),
         )
 
     async def _start(self) -> None:
@@ -204,13 +205,14 @@ class _Watch:
         told = [names for names in lists if not isinstance(names, BaseException)]
         return not told or any(self.name in names for names in told)
 
-    async def _broken_disk(self) -> str:
-        """Return what is wrong with the node or its disk; empty if nothing is, or if that cannot be tested."""
-        try:
-            code, output = await self._node.run(["sh", "-c", _WRITE])
-        except Exception as error:  # the node's agent may be gone
-            return f"the node does not answer: {str(error) or type(error).__name__}"
-        return f"its disk cannot be written: {output.strip()}" if code not in (0, NO_COMMAND) else ""
+
+async def broken_disk(node: Node) -> str:
+    """Return what is wrong with a node or its disk; empty if nothing is, or if that cannot be tested."""
+    try:
+        code, output = await node.run(["sh", "-c", _WRITE])
+    except Exception as error:  # the node's agent may be gone
+        return f"the node does not answer: {str(error) or type(error).__name__}"
+    return f"its disk cannot be written: {output.strip()}" if code not in (0, NO_COMMAND) else ""
 
 
 async def _answer(question: Coroutine[Any, Any, T]) -> T:

@@ -65,11 +65,11 @@ def triage(folder: Path, yes: bool) -> None:
         results = msgspec.json.decode((folder / JSON).read_bytes(), type=Results)
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(f"{folder} has no results of a night: {error}", "give one like store/latest-night") from None
-    path = Path(results.known_file)
+    path = (folder / results.known_file).resolve()
     known = {each.key for each in read_known(path)}
     new = [each for each in results.new if each.key not in known]
     for each in new:
-        say(f"\n{each.title}, in {each.hits} of {each.runs} runs\n  {each.example}\n  {each.store}/report.html")
+        say(f"\n{each.title} ({each.hits} of {each.runs})\n  {each.example}\n  {each.store}/report.html")
         if yes or click.confirm("Is it known from now on?"):
             note = "" if yes else click.prompt("A note, such as a link to its issue", default="", show_default=False)
             add_known(path, msgspec.structs.replace(each, note=note))

@@ -226,6 +226,8 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     else:
         campaign.show([msgspec.structs.replace(row, replay="") for row in results.rows])
         say(f"\n{formats.text(results)}\nresults: {store / journal.LATEST / formats.HTML}")
+        if results.new:
+            say(f"next: `kingslayer shrink {results.new[0].store}`, or `kingslayer triage {store / journal.LATEST}`")
     return results.exit_code
 
 

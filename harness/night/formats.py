@@ -46,7 +46,7 @@ def text(results: Results, items_max: int | None = None) -> str:
     """Return the headline, and up to `items_max` lines of each sort."""
     sorts = {
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
-        "no run could be judged": results.untested,
+        "too few runs could be judged": results.untested,
         "known, but absent": [f"{each.title}, in {amount(each.runs, 'run')}" for each in results.absent],
         "known": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}" for each in results.known],
     }
@@ -74,11 +74,12 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         seconds = sum(each.seconds for each in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
         first = {_state(results, each): each for each in reversed(group)}
-        if shown := first.get("new") or first.get("known"):
+        if "new" not in first and row in results.untested:
+            why = next((each.line() for each in group if not is_judged(each)), "the night ended before its turn")
+            SubElement(case, "error", message=visible(why))
+        elif shown := first.get("new") or first.get("known"):
             result = SubElement(case, "failure" if "new" in first else "skipped", message=visible(shown.line()))
             result.text = visible(f"{shown.config.command()}\n{shown.summary.store}")
-        elif not any(map(is_judged, group)):
-            SubElement(case, "error", message=visible(group[0].line()) if group else "the night ended before its turn")
     for name, path in {"tests": "*", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}.items():
         suite.set(name, str(len(suite.findall(path))))
     indent(suite)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from kingslayer.errors import UsageError
 from kingslayer.harness.night.plan import read_toml
 from kingslayer.harness.store import RunFolder
 from kingslayer.visible import visible
@@ -49,6 +50,7 @@ def add_known(path: Path, known: Known) -> None:
     """Add a finding to a file. What people have written there stays.
 
     Raises:
+        UsageError: it has its findings in an inline array.
         ClusterError: it cannot be written.
     """
     before = path.read_text(encoding="utf-8") if path.exists() else "# These findings do not fail a night.\n"
@@ -56,4 +58,9 @@ def add_known(path: Path, known: Known) -> None:
         f"{name} = {json.dumps(visible(getattr(known, name)), ensure_ascii=False)}\n"
         for name in Known.__struct_fields__
     )
-    RunFolder(path.resolve().parent).write(path.resolve().name, f"{before}\n[[finding]]\n{''.join(fields)}")
+    text = f"{before}\n[[finding]]\n{''.join(fields)}"
+    try:
+        msgspec.toml.decode(text)
+    except msgspec.DecodeError:
+        raise UsageError(f"no finding can be added to {path}", "write each finding as a table [[finding]]") from None
+    RunFolder(path.resolve().parent).write(path.resolve().name, text)

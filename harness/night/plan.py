@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
@@ -17,11 +18,12 @@ from kingslayer import workloads
 from kingslayer.config import RunConfig, families
 from kingslayer.errors import UsageError
 from kingslayer.harness import campaign
+from kingslayer.harness.children import combination
 from kingslayer.harness.registry import make_system
 from kingslayer.nemesis.schedule.language import SUFFIX
 
 T = TypeVar("T")
-Count = Annotated[int, Meta(ge=1)]
+Count = Annotated[int, Meta(ge=1, le=10**9)]
 Positive = Annotated[float, Meta(gt=0, le=1e6)]
 Names = Annotated[tuple[str, ...], Meta(min_length=1)]
 
@@ -51,17 +53,21 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     runs: Annotated[tuple[dict[str, object], ...], Meta(min_length=1)]
     defaults: dict[str, object] = {}
     minutes: Positive | None = None
-    seed: Annotated[int, Meta(ge=0)] | None = None
+    seed: Annotated[int, Meta(ge=0, le=10**15)] | None = None
     jobs: Count = 1
     known: str = "known.toml"
 
 
 class Series(NamedTuple):
-    """Runs that differ only in their seeds. Without a number of `seeds`, they go on until the night ends."""
+    """Runs that differ only in their seeds. Without a number of `seeds`, they go on until the night ends.
+
+    `variant` names the table, if another series has the same system, workload and faults.
+    """
 
     config: RunConfig
     seeds: int | None
     weight: float
+    variant: str = ""
 
 
 def read_toml(path: Path, kind: type[T]) -> T:
@@ -79,23 +85,27 @@ def read_toml(path: Path, kind: type[T]) -> T:
 
 
 def series_of(night: Night, path: Path) -> list[Series]:
-    """Return the series of the night in the file at `path`, each once.
+    """Return the series of the night in the file at `path`.
 
     Raises:
-        UsageError: a key, a name or a version is unknown.
+        UsageError: a key, a name or a version is unknown, or a series is there twice.
     """
     found: dict[str, Series] = {}
     for number, table in enumerate(night.runs, 1):
         try:
             runs = msgspec.convert(night.defaults | table, Runs)
             seeds = runs.seeds or (None if night.minutes else 1)
-            found |= {each.command(): Series(each, seeds, runs.weight) for each in _configs(runs, path.parent)}
+            for config in _configs(runs, path.parent):
+                if config.command() in found:
+                    raise UsageError(f"{' '.join(combination(config))} is there twice", "use `weight` or `seeds`")
+                found[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join(Runs.__struct_fields__)}"
             raise UsageError(f"{path}: [[runs]] number {number}, or [defaults]: {error}", hint) from None
         except UsageError as error:
             raise UsageError(f"{path}: [[runs]] number {number}: {error.message}", error.hint) from None
-    return [*found.values()]
+    counts = Counter(combination(each.config) for each in found.values())
+    return [each if counts[combination(each.config)] > 1 else each._replace(variant="") for each in found.values()]
 
 
 def _configs(runs: Runs, folder: Path) -> Iterator[RunConfig]:

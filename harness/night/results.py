@@ -33,10 +33,10 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         is_finished: the night came to its end.
         verdicts: the number of runs with each.
-        known_file: where the known findings are.
+        known_file: where the known findings are, relative to the folder of the night.
         new, known: the findings that it lacks, and those that it has.
         absent: the known findings that did not appear, although their versions were tested.
-        untested: the rows without any run that could be judged.
+        untested: the rows that had no run, or of whose runs most could not be judged.
         rows: of the table.
     """
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import time
 from collections import Counter
@@ -10,6 +11,8 @@ from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError
@@ -47,6 +50,7 @@ def run_night(
     for one in series:
         with suppress(*[ClusterError] if scheduler else []):  # only the workers need a backend
             campaign.check([one.config])
+    variants = {one.config.command(): one.variant for one in series}
     children = Children()
     workers = DaskWorkers(store, scheduler, tell) if scheduler else LocalWorkers(store, jobs or night.jobs, children)
     seed = secrets.randbelow(10**6) if night.seed is None else night.seed
@@ -57,8 +61,9 @@ def run_night(
         start_s, is_finished = time.monotonic() - journal.elapsed_s, False
         try:
             for outcome in _outcomes(left, workers, children, start_s + 60 * (night.minutes or float("inf"))):
-                journal.add(outcome, time.monotonic() - start_s)
-                tell(f"{len(journal.outcomes)}  {outcome.line()}")
+                variant = variants[replace(outcome.config, seed=0).command()]
+                journal.add(replace(outcome, variant=variant), time.monotonic() - start_s)
+                tell(f"{len(journal.outcomes)}  {journal.outcomes[-1].line()}")
             is_finished = not children.is_stopped
         finally:
             results = _results(journal, series, known, known_file, is_finished)
@@ -69,11 +74,14 @@ def run_night(
 
 
 def _outcomes(configs: Iterator[RunConfig], workers: Workers, children: Children, end_s: float) -> Iterator[Outcome]:
-    """Keep the workers busy until `end_s`, and yield each outcome when it is there. A run that is stopped has none."""
+    """Keep the workers busy until `end_s`, and yield each outcome when it is there.
+
+    A run that is stopped counts only if it has found an anomaly. Otherwise it is repeated when the night resumes.
+    """
     running: dict[Any, RunConfig] = {}
-    while not children.is_stopped:
+    while workers.stop_at_signal or not children.is_stopped:
         slots = workers.slots()
-        is_open = time.monotonic() < end_s
+        is_open = time.monotonic() < end_s and not children.is_stopped
         for config in islice(configs, max(0, slots - len(running)) if is_open else 0):
             running[workers.start(config)] = config
         if not running and (slots or not is_open):
@@ -81,7 +89,7 @@ def _outcomes(configs: Iterator[RunConfig], workers: Workers, children: Children
         time.sleep(POLL_S)
         for future in [each for each in running if each.done()]:
             outcome = workers.outcome(running.pop(future), future)
-            if outcome is not None and not children.is_stopped:
+            if outcome is not None and (outcome.summary.anomalies or not children.is_stopped):
                 yield outcome
 
 
@@ -90,15 +98,20 @@ def _results(
 ) -> Results:
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, known)
-    due = {combination(one.config) for one in series} if is_finished else {each.combination for each in outcomes}
+    due = (
+        {combination(one.config, one.variant) for one in series}
+        if is_finished
+        else {each.combination for each in outcomes}
+    )
+    tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
     return Results(
         is_finished=is_finished,
         minutes=round(journal.elapsed_s / 60, 1),
         verdicts=dict(Counter(each.summary.verdict for each in outcomes).most_common()),
-        known_file=str(known_file),
+        known_file=os.path.relpath(known_file.resolve(), journal.folder.resolve()),
         new=new,
         known=seen,
         absent=absent,
-        untested=sorted(" ".join(row) for row in due - {each.combination for each in outcomes if is_judged(each)}),
+        untested=sorted(" ".join(row) for row in due - tested),
         rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
     )

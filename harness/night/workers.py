@@ -30,7 +30,13 @@ _RESUME: Final = "the runs so far are stored; the same command resumes the night
 
 
 class Workers(Protocol):
-    """They do whole runs. Each method raises ClusterError if they cannot be reached."""
+    """They do whole runs. Each method raises ClusterError if they cannot be reached.
+
+    Attributes:
+        stop_at_signal: their runs end within seconds after Ctrl-C, so the night can wait for them.
+    """
+
+    stop_at_signal: bool
 
     def slots(self) -> int:
         """Return how many runs they can do at a time now."""
@@ -48,6 +54,8 @@ class Workers(Protocol):
 class LocalWorkers:
     """Implements Workers with `jobs` processes on this machine."""
 
+    stop_at_signal = True
+
     def __init__(self, store: Path, jobs: int, children: Children) -> None:
         self._store, self._jobs, self._children = store, jobs, children
         self._threads = ThreadPoolExecutor(jobs)
@@ -59,7 +67,10 @@ class LocalWorkers:
         return self._threads.submit(self._children.run, config, self._store)
 
     def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
-        found: Outcome | None = future.result()
+        try:
+            found: Outcome | None = future.result()
+        except UsageError as error:  # such as a missing client library; the other rows go on
+            return Outcome(config, Summary(verdict="error", error=error.message))
         return found
 
     def close(self) -> None:
@@ -75,6 +86,8 @@ class DaskWorkers:
         UsageError: dask is not installed, or the address is malformed.
         ClusterError: the scheduler does not answer.
     """
+
+    stop_at_signal = False
 
     def __init__(self, store: Path, address: str, tell: Callable[[str], None]) -> None:
         try:

@@ -45,7 +45,7 @@ def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int)
     call = ["run_workload(", *(f"    {each}," for each in arguments), ")"]
     body = call if is_virtual else [f"for _ in range({repeats}):", *(f"    {line}" for line in call)]
     header = "\n".join([f"{system}, workload {config.workload}: {kind}.", "", *rates, ""])
-    header += f"\n`kingslayer shrink` wrote this test. Run it with:\n\n    pytest {name}.py"
+    header += f"\n`kingslayer shrink` wrote this test. Run it in its folder with:\n\n    pytest {name}.py"
     header += f" \\\n        {shlex.join(words)}" if words else ""
     lines = [
         'r"""' + header.replace('"', "'"),

@@ -39,14 +39,15 @@ def night(text: str) -> Results:
 
 
 def answer(monkeypatch: pytest.MonkeyPatch, *results: str) -> list[int]:
-    """Let runs end as "valid", "error", "Ctrl-C" or a kind of anomaly. Return the list that gets their seeds."""
+    """Let runs end as "valid", "error" or a kind of anomaly; "!" adds Ctrl-C. Return the list of their seeds."""
     seeds: list[int] = []
 
     def one(children: Children, config: RunConfig, _: Path) -> Outcome:
         result = results[len(seeds) % len(results)]
         seeds.append(config.seed)
-        if result == "Ctrl-C":
+        if result.endswith("!"):
             children.stop()
+        result = result.rstrip("!")
         if result in ("valid", "error"):
             return Outcome(config, Summary(verdict="valid" if result == "valid" else "error"))
         anomaly = Anomaly(checker="", kind=result, summary="<script>\x00")
@@ -91,11 +92,24 @@ def test_a_row_without_evidence_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> N
     answer(monkeypatch, "error", "error", "valid")
     assert (night(RUNS).exit_code, junit()) == (4, ["error"])
     assert (night(f"{RUNS}seeds = 2").exit_code, junit()) == (0, [])
+    assert night(f"{RUNS}seeds = 3").exit_code == 4
+
+
+def test_a_table_is_no_evidence_for_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Although both have the same system, workload and faults."""
+    answer(monkeypatch, "error", "valid")
+    assert (night(f"{RUNS}{RUNS}nodes = 3").exit_code, junit()) == (4, ["error"])
+
+
+def test_ctrl_c_loses_no_finding(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It may never come again."""
+    answer(monkeypatch, "stale read!")
+    assert night(RUNS).exit_code == 1
 
 
 def test_a_night_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     """It repeats only the run that was stopped, also if its journal is cut off. After its end, a new night begins."""
-    before = answer(monkeypatch, "valid", "valid", "Ctrl-C")
+    before = answer(monkeypatch, "valid", "valid", "valid!")
     assert night(f"{RUNS}seeds = 4").exit_code == 130
     with (LATEST / "runs.jsonl").open("a") as file:
         file.write('{"elapsed')
@@ -128,6 +142,7 @@ def test_weights_hold_at_any_time() -> None:
         (RUNS.replace("memory", "etcd:9"), "etcd 9 is not a known version"),
         (RUNS.replace("none", "upgrade"), "no upgrade with memory"),
         (f'known = "night.toml"\n{RUNS}', "unknown field"),
+        (RUNS * 2, "is there twice"),
         ("[[runs", "night.toml: Expected"),
     ],
 )
