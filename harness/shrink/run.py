@@ -30,6 +30,8 @@ FINAL_RUNS: Final = 10
 """The rates in the header come from so many new runs. Those of the search are too high, because they were chosen."""
 CONTROLS_MAX: Final = 2
 """If at most so many faults are left, the rate without each of them is measured, too."""
+OK_MIN: Final = 50
+"""A candidate keeps so many successful operations. With the fix, a smaller run might have too few for a verdict."""
 SEARCH_SHARE: Final = 0.7
 """The share of the time for the search. The rest is for these measurements."""
 
@@ -42,18 +44,22 @@ class Shrunk(NamedTuple):
 
 
 class _Trials:
-    """Does runs, `jobs` at a time, and counts those with one kind of anomaly. It keeps none of their files."""
+    """Does runs, `jobs` at a time, and counts those with one kind of anomaly. It keeps none of their files.
 
-    def __init__(self, kind: str, jobs: int) -> None:
+    During the search, runs with fewer than `ok_min` successful operations are misses.
+    """
+
+    def __init__(self, kind: str, jobs: int, ok_min: int) -> None:
         self.children = Children()
-        self._kind, self._jobs, self._numbers = kind, jobs, count(1)
+        self._kind, self._jobs, self._ok_min, self._numbers = kind, jobs, ok_min, count(1)
 
     def sample(self, case: Case) -> Rate | None:
         """See Shrinker. A run that cannot be judged counts as a miss."""
         try:
-            return self._rate(self._run(case, [next(self._numbers) for _ in range(self._jobs)]))
+            summaries = self._run(case, [next(self._numbers) for _ in range(self._jobs)])
         except UsageError:
             return None
+        return Rate(self._rate([each for each in summaries if each.ops.ok >= self._ok_min]).hits, len(summaries))
 
     def measure(self, case: Case) -> Rate:
         """Return the rate among the runs that could be judged."""
@@ -90,11 +96,11 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
         UsageError: it is no invalid run, or cannot be repeated here.
         HarnessError: it cannot be read, no run can be judged, or a signal came.
     """
-    case, kind, anomaly_s = _read(path, kind)
+    case, ok, kind, anomaly_s = _read(path, kind)
     session.check_run(case.config)
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     tell(f"looking for the smallest run with the anomaly {kind!r}, for about {minutes:g} min")
-    trials = _Trials(kind, 1 if case.config.hosts else jobs)
+    trials = _Trials(kind, 1 if case.config.hosts else jobs, min(OK_MIN, ok // 2))
     end_s = time.monotonic() + 60 * minutes * SEARCH_SHARE
     shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
     with trials.children.stopping():
@@ -116,8 +122,8 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
     return Shrunk(rates, RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats)))
 
 
-def _read(path: Path, kind: str) -> tuple[Case, str, float]:
-    """Return a stored run, and the kind and the time in seconds of its earliest anomaly of this kind."""
+def _read(path: Path, kind: str) -> tuple[Case, int, str, float]:
+    """Return a stored run, its number of successes, and the kind and second of its earliest such anomaly."""
     folder = RunFolder(path)
     record, summary = folder.record(), folder.summary()
     if record is None or summary is None:
@@ -137,7 +143,7 @@ def _read(path: Path, kind: str) -> tuple[Case, str, float]:
         raise UsageError(f"{path} has no anomaly {kind!r}", f"choose one of {kinds}")
     anomaly_s, kind = min(found)
     config = replace(record.config, nemesis=(), schedule="")
-    return Case(config, record.schedule.steps), kind, min(anomaly_s, config.time_limit_s)
+    return Case(config, record.schedule.steps), summary.ops.ok, kind, min(anomaly_s, config.time_limit_s)
 
 
 def _free_name(folder: Path, name: str) -> str:
