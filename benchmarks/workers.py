@@ -25,7 +25,12 @@ def seconds(workers: int) -> float:
     with fleet(workers) as running, tempfile.TemporaryDirectory() as folder:
         (file := Path(folder, "night.toml")).write_text(NIGHT)
         start_s = time.monotonic()
-        results = run_night(file, Path(folder), lambda _: None, scheduler=running.address)
+        results = run_night(
+            file,
+            Path(folder),
+            lambda line: print(f"{time.monotonic() - start_s:4.0f} s  {line}"),
+            scheduler=running.address,
+        )
         assert results.verdicts == {"valid": 6}, results
         return time.monotonic() - start_s
 
