@@ -19,7 +19,7 @@ class Delivery:
     Detects: "lost task": a task waits, and idle workers are told for `wait_s` that there is none.
 
     Cannot detect: the loss of a task that failed or was claimed twice, since no number of retries is promised; as many
-    losses as there are claims of unknown outcome.
+    losses as there are claims of unknown outcome, where the verdict is unknown.
 
     Cost: O(n).
 
@@ -39,8 +39,8 @@ class Delivery:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
         missing = _missing(history)
         if len(missing) <= sum(claim.outcome == "info" for claim in history.operations(["claim"])):
-            reasons = [f"{len(missing)} tasks are missing: claims of unknown outcome may have taken them"]
-            return verdict_of(self.name, (), reasons=reasons if missing else ())
+            reason = f"{len(missing)} tasks are missing, but claims that raised an exception may have taken them"
+            return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
         empty = [
             claim

@@ -105,7 +105,8 @@ class FunctionClient:
                 await self.close()
                 await self.open()
             case _:
-                if await self._call(call.f, *filter(None, [call.key])) is False:
+                answer = await self._call(call.f, *filter(None, [call.key]))
+                if isinstance(answer, int) and not answer:  # False, or a count of no rows
                     raise Definite("refused")
         return None
 

@@ -6,6 +6,7 @@ import asyncio
 import math
 import secrets
 import threading
+import warnings
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import KW_ONLY, dataclass
@@ -203,11 +204,15 @@ class Workers:
         folder.write_json(VERDICT, summary)
         if summary.interrupted:
             raise KeyboardInterrupt
-        if summary.verdict == "valid":
+        if summary.verdict == "valid" and not summary.reasons:
             return summary
         from kingslayer.reports.html import render  # jinja2 is heavy
 
+        report = f"report: {folder.write(REPORT, render(None, history, summary, {}))}"
+        if summary.verdict == "valid":
+            warnings.warn(visible(f"the run is valid, but {'; '.join(summary.reasons)}; {report}"), stacklevel=4)
+            return summary
         lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
         lines += explain(summary, history, columns() - len("E       "), most=1)
-        lines += ["", f"report: {folder.write(REPORT, render(None, history, summary, {}))}", f"seed: {seed}"]
+        lines += ["", report, f"seed: {seed}"]
         raise (AnomalyFound if summary.anomalies else Inconclusive)(visible("\n".join(lines)))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Final
@@ -16,8 +16,10 @@ from kingslayer.op import Call
 ROUND_S: Final = 0.04
 """The time between two of these instants."""
 
-MISHAPS: Final = 0.2
-"""Where holds expire, this share of the holders dies or is slow."""
+FATES: Final = {"well": 0.8, "dies": 0.06, "slow": 0.14}
+"""Where holds expire, the shares of what happens to a holder."""
+FIRST_FATES: Final = (*["well"] * 5, "dies", "slow")
+"""Those of the first holders, so that even a short run has each."""
 
 TIMEOUTS_MIN: Final = 4
 """Workers let holds expire only in a run that lasts so many timeouts. A shorter one would do little but wait."""
@@ -75,6 +77,7 @@ class Work:
     timeout_s: float | None
     checks_owner: bool
     progress_s: float = 0.0
+    _fates: Iterator[str] = field(default_factory=lambda: iter(FIRST_FATES))
 
     def claims(self, seat: str, random: Random) -> Script:
         """Submit tasks, claim them, and report on them."""
@@ -101,7 +104,11 @@ class Work:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
         while self._running():
             yield self._next_round_s()
-            if (yield Call("lead")) == "ok" and random.random() < 0.4:
+            if (yield Call("lead")) != "ok":
+                continue
+            if self.timeout_s and self.now_s() < self.timeout_s:
+                yield 0.6 * self.timeout_s  # the first leader renews once, and then depends on that renewal
+            elif random.random() < 0.4:
                 yield from self._hold(Call("resign" if "resign" in self.methods else "die"), random)
 
     def _submit(self) -> Script:
@@ -112,9 +119,10 @@ class Work:
 
     def _hold(self, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
-        if self.timeout_s is None or not self._running() or random.random() >= MISHAPS:
+        fate = next(self._fates, None) or random.choices([*FATES], [*FATES.values()])[0]
+        if self.timeout_s is None or not self._running() or fate == "well":
             yield random.uniform(0, 2 * ROUND_S)
-        elif random.random() < 0.3:
+        elif fate == "dies":
             ending = Call("die", ending.key)
             if self.board.claims.get(ending.key) == 1:
                 self.board.waiting.add(ending.key)

@@ -69,7 +69,7 @@ def test_a_lost_task() -> None:
     submit, claim, check = did(0, "submit", 0, 1), did(1, "claim", 2, 3), Delivery(10)
     assert kinds(check, submit, *empty) == ["lost task"]
     assert kinds(check, did(0, "submit", 0, 1, "info"), *empty) == []
-    assert kinds(check, submit, did(1, "claim", 2, 3, "info"), *empty) == []
+    assert check.check(history([submit, did(1, "claim", 2, 3, "info"), *empty])).status == "unknown"
     assert kinds(check, submit, claim, did(1, "fail", 4, 5), *empty) == []
     assert kinds(check, submit, claim, did(1, "die", 4, 5), *empty) == ["lost task"]
     assert kinds(check, submit, claim, did(1, "die", 4, 5), did(2, "claim", 6, 7), *empty) == []
