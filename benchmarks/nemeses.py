@@ -121,6 +121,7 @@ async def keep_writing(cluster: Cluster) -> None:
 async def measure(session: Session, config: RunConfig) -> None:
     """Print one JSON line for every kind of fault that is possible on this system and backend."""
     possible = [name for name, each in FAMILIES.items() if not each.why_impossible(session.backend, session.system)]
+    possible = [name for name in possible if name != "upgrade"]  # the session has only one version
     async with session.cluster(config, asyncio.Event(), parts_for(possible)) as cluster:
         await cluster.boot()
         await cluster.start_clients(CLIENT_PROCESSES, config)
