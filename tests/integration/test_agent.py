@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.agent.processes import descendants, parents
+from kingslayer.clusters.agent.processes import descendants, parents, thread_states
 from kingslayer.clusters.backends.carrier import AgentGone
 from kingslayer.clusters.backends.remote_node import PIECE_BYTES, RemoteNode
 from kingslayer.errors import ClusterError
@@ -212,6 +212,11 @@ async def stopped_machine(_: Backend, nodes: Nodes) -> None:
     node = nodes[0]
     assert await node.stalls() == []
     machine = [node.carrier.program.pid, *descendants(node.carrier.program.pid, parents())]
+
+    async def idle() -> bool:
+        return all(set(thread_states(pid)) == {"S"} for pid in machine)
+
+    await until(idle, "the agent waits; the time in which it answers is no stall")
     begin_ns = time.monotonic_ns()
     for number in (signal.SIGSTOP, signal.SIGCONT):
         for pid in machine:

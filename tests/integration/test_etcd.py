@@ -16,6 +16,7 @@ import pytest
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd import system as etcd_system
 from kingslayer.errors import ClusterError
+from kingslayer.nemesis.measure import wait_states
 from kingslayer.protocols import Backend, Node, NodeStatus
 from tests.integration.waiting import until
 
@@ -190,6 +191,7 @@ def test_acknowledged_writes_survive_a_kill_of_all(on_etcd: Run) -> None:
 async def one_paused(system: Etcd, nodes: Sequence[Node]) -> None:
     await system.boot(nodes)
     await nodes[0].signal(signal.SIGSTOP)
+    await wait_states({"first": nodes[0]}, ["first"], {"paused"}, "some threads still run")
     start = time.monotonic()
     assert not await system.ready(nodes[0])
     with pytest.raises(OSError):  # noqa: PT011 - a time-out has no message

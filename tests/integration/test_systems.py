@@ -39,7 +39,7 @@ class Subject(NamedTuple):
 
     def make(self) -> Any:
         name, version = split_system(self.name)
-        return find_system(name)(version, {})
+        return find_system(name)(version, {"fsync": "on"} if name == "redis" else {})  # or a kill loses its data
 
 
 SUBJECTS: Final = (
