@@ -26,7 +26,13 @@ def run(folder: Path, words: str, kind: str, *params: dict[str, Any], code: int 
     )
     said = json.loads(done.stdout)
     assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
-    events = RunFolder(folder / said["store"]).history().non_client_events
+    stored = RunFolder(folder / said["store"])
+    record = stored.record()
+    assert record
+    assert record.settings
+    if record.config.system == "etcd":  # it logs the settings with which it runs
+        assert f'"snapshot-count":{record.settings["snapshot-count"]},' in stored.logs()["n1"]["server.log"]
+    events = stored.history().non_client_events
     return [op.value["evidence"] for op in events if (op.process, op.type) == ("nemesis", "ok")]
 
 

@@ -17,10 +17,11 @@ from kingslayer.harness.children import Children, Outcome
 from kingslayer.harness.shrink import cases
 from kingslayer.harness.shrink.cases import Case
 from kingslayer.harness.shrink.rates import Rate, decide
-from kingslayer.harness.shrink.run import shrink
+from kingslayer.harness.shrink.run import _Trials, shrink
 from kingslayer.harness.shrink.shrinker import Shrinker
 from kingslayer.nemesis.schedule.file import check
 from kingslayer.nemesis.schedule.run_plan import plan_run
+from kingslayer.verdict import Anomaly, OpCounts, Summary
 from tests.unit.harness.silent import Silent
 
 CONFIG = RunConfig(system="memory", workload="lock", nemesis=("partition", "pause", "kill", "clock"), time_limit_s=90)
@@ -85,6 +86,15 @@ def test_smaller_cases_keep_their_faults() -> None:
     (small,) = cases.fewer_nodes(CASE)
     for step in small.steps:
         check(step, ["n1", "n2", "n3"])
+
+
+@pytest.mark.parametrize(("ok", "hits"), [(49, 0), (50, 1)])
+def test_a_run_with_few_successes_is_a_miss(ok: int, hits: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A fixed system could not pass such a run: it would have too little evidence."""
+    anomaly = Anomaly(checker="", kind="early grant", summary="")
+    summary = Summary(verdict="invalid", anomalies=(anomaly,), ops=OpCounts(ok=ok))
+    monkeypatch.setattr(Children, "run", lambda *_: Outcome(CONFIG, summary))
+    assert _Trials("early grant", 1, 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
 
 
 def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
