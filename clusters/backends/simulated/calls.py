@@ -36,16 +36,14 @@ COLLECT_EVERY: Final = 50_000
 
 
 def _clocks() -> Iterator[tuple[Any, str, Replacement]]:
-    def read(function: str, *which: int) -> str:
-        return "realtime" if function == "time" or which == (time.CLOCK_REALTIME,) else "monotonic"
+    def by_number(process: Process, _: Any, which: int) -> float:
+        return process.clock.show_s("realtime" if which == time.CLOCK_REALTIME else "monotonic")
 
-    for name in ("time", "monotonic", "perf_counter", "clock_gettime"):
-
-        def seconds(process: Process, _: Any, *which: int, name: str = name) -> float:
-            return process.clock.show_s(read(name, *which))
-
-        yield time, name, seconds
-        yield time, f"{name}_ns", lambda *args, seconds=seconds: round(seconds(*args) * 1e9)
+    for name, clock in (("time", "realtime"), ("monotonic", "monotonic"), ("perf_counter", "monotonic")):
+        yield time, name, lambda process, _, clock=clock: process.clock.show_s(clock)
+        yield time, f"{name}_ns", lambda process, _, clock=clock: round(process.clock.show_s(clock) * 1e9)
+    yield time, "clock_gettime", by_number
+    yield time, "clock_gettime_ns", lambda *args: round(by_number(*args) * 1e9)
     for name in ("localtime", "gmtime"):
         yield time, name, lambda _, real, at=None: real(time.time() if at is None else at)
     yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())

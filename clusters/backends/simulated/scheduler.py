@@ -45,7 +45,10 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return call
 
     def call_later(self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None) -> Any:  # type: ignore[override]
-        return self.call_at(self._now_s + delay, callback, *args, context=context)
+        when = self._now_s + delay
+        call = Call(callback, args, copy_context() if context is None else context, when)
+        self.add_at(when, call)
+        return call
 
     def add(self, call: Call) -> None:
         """Make a call in the next round."""
@@ -83,9 +86,11 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
                     break
                 while times and (not calls or times[0] <= self._now_s):
                     when = heappop(times)
-                    if due := [call for call in timers.pop(when) if not call.is_cancelled]:
-                        self._now_s = max(self._now_s, when)
-                        calls += due
+                    for call in timers.pop(when):
+                        if not call.is_cancelled:
+                            calls.append(call)
+                    if calls and when > self._now_s:
+                        self._now_s = when
                 self._round()
         finally:
             self._is_awake = self._must_stop = False

@@ -191,7 +191,7 @@ class Peers:
 
     def send(self, target: int, what: PeerMessage) -> bool:
         """Send a message, once at most. Return False if it was certainly not sent."""
-        is_large = isinstance(what, Forward | Install) or (isinstance(what, Append) and bool(what.entries))
+        is_large = bool(what.entries) if isinstance(what, Append) else type(what) in (Forward, Install)
         link = self._links.get((target, is_large))
         return link is not None and link.send(what)
 
@@ -275,17 +275,15 @@ class Receiver(asyncio.Protocol):
     def _read_frames(self) -> None:
         assert self._source is not None
         self._meet(*self._source)
-        begin = 0
-        while len(self._buffer) >= begin + LENGTH.size:
-            (length,) = LENGTH.unpack_from(self._buffer, begin)
+        buffer, head = self._buffer, LENGTH.size
+        while len(buffer) >= head:
+            (length,) = LENGTH.unpack_from(buffer)
             if length > FRAME_BYTES_MAX:
                 raise MalformedError("it sent something that is no message")
-            end = begin + LENGTH.size + length
-            if len(self._buffer) < end:
+            if len(buffer) < head + length:
                 break
-            self._take(self._source[0], message(bytes(self._buffer[begin + LENGTH.size : end])))
-            begin = end
-        del self._buffer[:begin]
+            self._take(self._source[0], message(bytes(buffer[head : head + length])))
+            del buffer[: head + length]  # a bytearray moves no data for this
 
     def _take(self, source: int, what: PeerMessage | Piece) -> None:
         """Pass a message on. The pieces of a snapshot are lost with the connection, and Raft sends it again."""

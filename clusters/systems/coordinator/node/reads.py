@@ -76,6 +76,8 @@ class Reads:
 
     def expired(self, tick: int) -> list[Answer]:
         """Return who has waited too long."""
+        if not (self._new or self._asked or self._known):
+            return []
         groups = [self._new, *([self._asked.reads] if self._asked else []), *(reads for _, reads in self._known)]
         late = [read for reads in groups for read in reads if read.deadline <= tick]
         for reads in groups if late else ():

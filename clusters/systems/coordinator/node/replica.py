@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -30,7 +31,8 @@ PATIENCE_TICKS: Final = 250
 ENTRIES_MAX: Final = 20_000
 
 
-class Turn(NamedTuple):
+@dataclass(slots=True)
+class Turn:
     """What is to be done.
 
     Attributes:
@@ -141,7 +143,9 @@ class Replica:
         self.health.heard(source, message.load if isinstance(message, Greeting) else None)
         if self.state.members.now.had(source):
             self._now.append((source, Farewell(source)))
-        if isinstance(message, Forward):
+        if isinstance(message, Message):
+            self.raft.step(source, message)
+        elif isinstance(message, Forward):
             if self._leads(message.term):
                 self._forwarded.append(message.data)
             else:
@@ -155,8 +159,6 @@ class Replica:
             self._reads.answered(message.number, message.index)
         elif isinstance(message, Farewell):
             self._was_told = True
-        elif not isinstance(message, Greeting):
-            self.raft.step(source, message)
 
     @property
     def is_removed(self) -> bool:
@@ -269,7 +271,7 @@ class Replica:
             results = self.state.configure(configuration)
             self._answers += self._writes.outlived(entry.term)
         else:
-            time, index, digest, *requests = json.loads(entry.data)
+            time, index, digest, *requests = json.loads(entry.data.decode())
             self._compare(index, digest, entry.term)
             results = self.state.apply(time, requests)
         for number, result in results:

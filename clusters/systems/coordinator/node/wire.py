@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kingslayer.clusters.systems.coordinator.node.messages import (
     Farewell,
@@ -60,15 +59,11 @@ class MalformedError(Exception):
 def frame(message: PeerMessage | Piece) -> bytes:
     """Return a message with its length before it."""
     kind = _NUMBER_OF[type(message)]
-    fields: tuple[int, ...]
-    if isinstance(message, Append):
-        fields, data = message[:-1], _encoded(message.entries)
-    elif isinstance(message, Forward | Install | Piece):
-        fields, data = message[:-1], message.data
-    else:
-        fields, data = message, b""
-    numbers = _NUMBERS[kind].pack(kind, *fields)
-    return LENGTH.pack(len(numbers) + len(data)) + numbers + data
+    numbers = _NUMBERS[kind]
+    if not isinstance(message, _WITH_DATA):
+        return LENGTH.pack(numbers.size) + numbers.pack(kind, *message)
+    data = _encoded(message.entries) if isinstance(message, Append) else message.data
+    return LENGTH.pack(numbers.size + len(data)) + numbers.pack(kind, *message[:-1]) + data
 
 
 def pieces(snapshot: Install) -> Iterator[bytes]:
@@ -88,14 +83,16 @@ def message(body: bytes) -> PeerMessage | Piece:
     try:
         kind = _KINDS[body[0]]
         numbers = _NUMBERS[body[0]]
-        _, *fields = numbers.unpack_from(body)
+        fields = numbers.unpack_from(body)
     except (IndexError, struct.error):
         raise MalformedError("it sent something that is no message") from None
-    if min(fields, default=0) < 0:
+    if min(fields) < 0:
         raise MalformedError("it sent a message with a negative number")
-    rest = body[numbers.size :]
-    data: list[Any] = [tuple(_entries(rest, fields[2] + 1))] if kind is Append else [rest] if kind in _WITH_DATA else []
-    return kind(*fields, *data)
+    if kind is Append:
+        fields += (_entries(body, numbers.size, first=fields[3] + 1),)
+    elif kind in _WITH_DATA:
+        fields += (body[numbers.size :],)
+    return kind(*fields[1:])
 
 
 def _encoded(entries: Sequence[Entry]) -> bytes:
@@ -107,14 +104,13 @@ def _encoded(entries: Sequence[Entry]) -> bytes:
     return bytes(data)
 
 
-def _entries(data: bytes, first: int) -> Iterator[Entry]:
-    """Yield entries that follow one after the other."""
-    offset = 0
-    for expected in count(first):
-        if offset >= len(data):
-            return
+def _entries(data: bytes, offset: int, first: int) -> tuple[Entry, ...]:
+    """Return the entries from an offset on. Their indexes must count up from `first`."""
+    entries: list[Entry] = []
+    while offset < len(data):
         found = decode(data, offset)
-        if found is None or found[0].kind != ENTRY or found[0].second != expected:
+        if found is None or found[0].kind != ENTRY or found[0].second != first + len(entries):
             raise MalformedError("it sent a damaged entry")
         (_, term, index, text), offset = found
-        yield Entry(term, index, text)
+        entries.append(Entry(term, index, text))
+    return tuple(entries)

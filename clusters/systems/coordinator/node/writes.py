@@ -93,6 +93,8 @@ class Writes:
 
     def expired(self, tick: int) -> list[Answer]:
         """Return who has waited too long."""
+        if not (self._new or self._sent or self._waiting):
+            return []
         late = [number for number, write in self._new.items() if write.deadline <= tick]
         answers: list[Answer] = [(self._new.pop(number).client, NEVER) for number in late]
         late = [number for number, (_, write) in self._sent.items() if write.deadline <= tick]

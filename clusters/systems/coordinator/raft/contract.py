@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
 
@@ -46,7 +47,8 @@ class Saved(NamedTuple):
     snapshot: Snapshot | None = None
 
 
-class Effects(NamedTuple):
+@dataclass(slots=True)
+class Effects:
     """What is to be done.
 
     Attributes:

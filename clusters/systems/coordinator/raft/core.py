@@ -333,12 +333,14 @@ class Raft:
 
     def _commit(self) -> None:
         """Commit what a majority has stored. If that removes this node, somebody else must lead (§4.2.2)."""
-        self.commit = max(self.commit, self._replication.committed(self.term))
+        if self.commit < self.log.last:
+            self.commit = max(self.commit, self._replication.committed(self.term))
         if self.members.are_without_me(self.commit):
             self.hand_over()
 
     def _confirm_reads(self) -> None:
-        self._confirmed += self._reads.confirmed(self._replication.answered_by_majority())
+        if self._reads.are_waiting:
+            self._confirmed += self._reads.confirmed(self._replication.answered_by_majority())
 
     def _finish_hand_over(self) -> None:
         """Ask the successor to take over as soon as it has the whole log."""

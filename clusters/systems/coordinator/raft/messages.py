@@ -132,4 +132,4 @@ class TakeOver(NamedTuple):
     term: int
 
 
-Message = VoteRequest | VoteReply | Append | AppendReply | Install | TakeOver
+Message = Append | AppendReply | VoteRequest | VoteReply | Install | TakeOver

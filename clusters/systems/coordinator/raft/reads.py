@@ -34,6 +34,11 @@ class Reads:
         """Whether to send heartbeats now: for new reads, when no other round is under way."""
         return bool(self._new) and not self._rounds
 
+    @property
+    def are_waiting(self) -> bool:
+        """Whether reads wait for the answers to a round."""
+        return bool(self._rounds)
+
     def start_round(self, commit: int | None) -> int:
         """Begin a round of heartbeats, and return its number.
 

@@ -126,7 +126,7 @@ class Replication:
         return message
 
     def _append(self, previous: int, last: int, commit: int) -> Append:
-        entries = self._log.between(previous, last)
+        entries = self._log.between(previous, last) if previous < last else ()
         return Append(self._term, self.nodes[self._me].round, previous, self._log.term(previous) or 0, commit, entries)
 
     def on_reply(self, source: int, reply: AppendReply) -> None:
