@@ -42,7 +42,7 @@ class Availability:
 
     Cost: the operations that did not succeed, times the stalls.
 
-    Why it is sound: the user names the share. Operations that the end of the run cut off do not count. If the share is
+    Why it is sound: the share is promised. Operations that the end of the run cut off do not count. If the share is
     missed only because of unknown outcomes during a stall of the machine, the verdict is unknown.
 
     Args:

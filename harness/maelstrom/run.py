@@ -168,7 +168,7 @@ class _Run:
         try:
             await drive.run(main, self._random, self._stop)
             await drive.run(nemesis(sequence(faults.heals)), self._random, asyncio.Event())
-            if (final := self._workload.final()) and not self._stop.is_set():
+            if config.rate and (final := self._workload.final()) and not self._stop.is_set():
                 await self._finally(drive, final)
         finally:
             for task in background:
@@ -198,6 +198,7 @@ class _Run:
             self._checkers,
             remarks=[*self._complaints.sentences.values()],
             interrupted=self._stop.is_set() and self._stop.error is None,
+            of_run=bool(self._config.rate),  # --rate 0 asks for no operations, so their lack is no error
             seed=self._config.seed,
             store=self._folder.path,
             warn=self._observer.warn,

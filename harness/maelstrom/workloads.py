@@ -34,6 +34,9 @@ FINAL_POLL_KEYS: Final = 16
 class Workload(ABC):
     """One of Maelstrom's workloads, with the state of one run."""
 
+    availability = 0.0
+    """The share of the requests that must succeed, unless the options name one."""
+
     def __init__(self, options: Options) -> None:
         self._options = options
 
@@ -64,6 +67,8 @@ class Workload(ABC):
 
 class Echo(Workload):
     """A node sends a text back."""
+
+    availability = 1.0
 
     def generator(self) -> Generator:
         return calls(lambda random: Call("echo", None, f"Please echo {random.randrange(128)}"))
@@ -319,5 +324,6 @@ def checkers_for(options: Options) -> Sequence[Checker]:
     Raises:
         UsageError: there is no such consistency model.
     """
-    checkers = WORKLOADS[options.workload](options).checkers()
-    return [*checkers, answers.Availability(options.availability)] if options.availability else checkers
+    workload = WORKLOADS[options.workload](options)
+    share = options.availability or workload.availability
+    return [*workload.checkers(), answers.Availability(share)] if share else workload.checkers()

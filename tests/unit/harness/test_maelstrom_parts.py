@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.errors import AnomalyFound, ContractError, OpError, UsageError
+from kingslayer.errors import AnomalyFound, ContractError, Inconclusive, OpError, UsageError
 from kingslayer.harness.check import check
 from kingslayer.harness.maelstrom import run
 from kingslayer.harness.maelstrom.client import Complaints, Connection
@@ -19,12 +19,13 @@ from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.services import services
 from kingslayer.harness.maelstrom.topology import topology
-from kingslayer.harness.maelstrom.workloads import Broadcast
+from kingslayer.harness.maelstrom.workloads import Broadcast, checkers_for
 from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.stop import Stop
 from kingslayer.harness.store import RunFolder
 from kingslayer.op import Call
 from tests.source import ROOT
+from tests.unit.checkers.histories import Did, history
 
 NODE = (sys.executable, "-S", str(ROOT / "examples/maelstrom_node.py"))
 
@@ -159,6 +160,19 @@ def test_a_correct_program_passes(tmp_path: Path) -> None:
     result = Maelstrom(tmp_path)(*NODE, "unique-ids", nodes=2, time_limit=2, rate=50, **flags)
     assert result.statistics.server_msgs_per_op == 2
     assert [fault.verified for fault in result.summary.faults] == [True]
+
+
+def test_an_echo_must_be_answered() -> None:
+    """As in Maelstrom's first chapter, this needs no --availability."""
+    silence = history([Did("echo", None, "hello", "info", None, 0, 5)])
+    checkers = checkers_for(Options(bin="node", workload="echo", seed=0))
+    assert [each.kind for checker in checkers for each in checker.check(silence).anomalies] == ["unavailable"]
+
+
+def test_a_run_without_requests_is_unknown(tmp_path: Path) -> None:
+    """Maelstrom's tutorial watches elections with --rate 0. That is neither an error nor a pass."""
+    with pytest.raises(Inconclusive, match="UNKNOWN"):
+        Maelstrom(tmp_path)(*NODE, "broadcast", workload="broadcast", nodes=1, time_limit=0.1, rate=0)
 
 
 def test_the_witness_shows_the_lost_message(tmp_path: Path) -> None:
