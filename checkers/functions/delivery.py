@@ -1,12 +1,15 @@
-"""The checker of delivery without a status: each task is handed out to a worker."""
+"""The checkers of progress: each task is handed out to a worker, and so is a lock or a leadership that is free."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from msgspec import UNSET
+
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.functions.holders import holds_of
+from kingslayer.checkers.functions.holders import GRANTS, holds_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history import History, Operation
 from kingslayer.verdict import Verdict
@@ -41,13 +44,8 @@ class Delivery:
         if len(missing) <= sum(claim.outcome == "info" for claim in history.operations(["claim"])):
             reason = f"{len(missing)} tasks are missing, but claims that raised an exception may have taken them"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
-        busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
-        empty = [
-            claim
-            for claim in history.operations(["claim"])
-            if claim.begin_ns > busy_ns and claim.completion and claim.completion.observed is None
-        ]
-        if sum(min((b.begin_ns - a.begin_ns) / 1e9, self.wait_s / 10) for a, b in pairwise(empty)) < self.wait_s:
+        empty = _last_refusals(history)
+        if not _asked_for(self.wait_s, empty):
             return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
         task, cause = missing[0].invocation.key, missing[0]
         at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
@@ -57,6 +55,61 @@ class Delivery:
             f"{last} found no task (tasks missing: {len(missing)})"
         )
         return verdict_of(self.name, [Finding("lost task", summary, events_of(cause, empty[0], empty[-1]), task)])
+
+
+@dataclass(frozen=True, slots=True)
+class Succession:
+    """Somebody gets the lock or the leadership after its last holder gave it back, or after it expired.
+
+    Detects: "stuck": it should be free, and all workers are refused for `wait_s`, until the end of the run.
+
+    Cannot detect: a wait that ends; whether it should be free after a call of unknown outcome, or after a death if
+    nothing expires. The verdict is unknown if nobody gets it again then.
+
+    Cost: O(n).
+
+    Why it is sound: all outcomes are known, so nobody holds it without a grant in the history. The last grant was given
+    back, or its timeout is part of the wait. The wait is measured as in Delivery, so a stall does not use it up.
+
+    Args:
+        wait_s: how long workers may have to ask, including the timeout if holds expire.
+        expires: whether they do.
+    """
+
+    wait_s: float
+    expires: bool
+    name = "succession"
+
+    def check(self, history: History) -> Verdict:
+        """Look at the time after the last grant."""
+        operations = [*history.operations()]
+        last = max(holds_of(history, None).get(None, ()), key=lambda hold: hold.grant.end_ns, default=None)
+        end_ns = max((each.completion.time for each in operations if each.completion), default=0)
+        if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
+            return verdict_of(self.name, ())
+        grant, ending, refusals = last.grant, last.ending, _last_refusals(history)
+        is_given_back = ending and ending.answer and ending.invocation.f != "die"
+        is_free = (is_given_back or self.expires) and all(each.outcome != "info" for each in operations)
+        at, end = seconds(grant.end_ns, end_ns)
+        summary = f"{grant.who} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
+        if not (is_free and _asked_for(self.wait_s, refusals)):
+            return Verdict(status="unknown", reasons=(f"{summary}; a worker that died or failed may still have it",))
+        why = "was given back" if is_given_back else "should have expired"
+        summary += f": {len(refusals):,} calls were refused, although it {why}"
+        evidence = events_of(*filter(None, (grant, ending, refusals[0], refusals[-1])))
+        return verdict_of(self.name, [Finding("stuck", summary, evidence)])
+
+
+def _last_refusals(history: History) -> list[Operation]:
+    """Return the refused requests for a task, the lock or the leadership that began after the last success."""
+    busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
+    refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
+    return [each for each in refused if each.completion and each.completion.observed is not UNSET]  # no errors
+
+
+def _asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
+    """Return whether workers asked for so long. A gap counts for a tenth of it at most."""
+    return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
 
 
 def _missing(history: History) -> list[Operation]:

@@ -16,7 +16,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.every_run.stats import Stats
-from kingslayer.checkers.functions.delivery import Delivery
+from kingslayer.checkers.functions.delivery import Delivery, Succession
 from kingslayer.checkers.functions.holders import HOLDS_MIN, OneHolder
 from kingslayer.errors import AnomalyFound, ContractError, HarnessError, Inconclusive, UsageError, describe
 from kingslayer.generator.script import Script
@@ -63,7 +63,7 @@ class Workers:
         checks_owner: you promise that a worker cannot give back what has expired and now belongs to another one.
         count: number of workers.
         time_limit: seconds for which they work.
-        patience: seconds that one call may take, and that idle workers may have to ask for a task that waits.
+        patience: seconds that one call may take, and that workers may have to ask for something that is free.
         seed: of the workers' choices; by default a new one. It does not decide who wins a race.
         store: the folder that keeps the runs.
     """
@@ -88,7 +88,7 @@ class Workers:
         return self._check(_CLAIMS)
 
     def check_lock(self) -> Summary:
-        """Check that one worker at a time has the lock.
+        """Check that one worker at a time has the lock, and that somebody gets it when it is free.
 
         The methods are `acquire()`, which returns whether the worker got the lock, and `release()`.
         """
@@ -96,7 +96,7 @@ class Workers:
         return self._check(_LOCK)
 
     def check_leader(self) -> Summary:
-        """Check that one worker at a time is told that it leads.
+        """Check that one worker at a time is told that it leads, and that each leader gets a successor.
 
         The methods are `leader()`, and optionally `resign()`. `leader` tries to become the leader or to renew the
         leadership, and returns the leader's name, or None.
@@ -189,8 +189,8 @@ class Workers:
     def _judge(self, kind: _Kind, folder: RunFolder, seed: int) -> Summary:
         __tracebackhide__ = True
         history = folder.history()
-        checkers: list[Checker] = [OneHolder(self.timeout, self.checks_owner)]
-        checkers += [Delivery(self._wait_s)] if kind is _CLAIMS else []
+        progress = Delivery(self._wait_s) if kind is _CLAIMS else Succession(self._wait_s, bool(self._tested_timeout_s))
+        checkers: list[Checker] = [OneHolder(self.timeout, self.checks_owner), progress]
         untested = f"expiry was not tested: that needs a time_limit of {TIMEOUTS_MIN} timeouts"
         summary = judge(
             history,

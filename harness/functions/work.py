@@ -62,11 +62,11 @@ class Work:
         board: shared with the clients.
         methods: those that the user's class has.
         now_s: returns the time since the start of the run.
-        time_limit_s: after this time, workers only claim the tasks that still wait.
+        time_limit_s: after this time, workers only ask for the tasks that still wait, or for one last grant.
         wait_s: how long they ask for these in vain.
         timeout_s: after which a hold expires; None if no worker shall let that happen.
         checks_owner: whether workers may give back what they have lost.
-        progress_s: when a worker last finished with a task that it got for the first or second time.
+        progress_s: the time of the last grant. A task counts when its first or second worker has finished with it.
     """
 
     board: Board
@@ -95,17 +95,19 @@ class Work:
 
     def lock(self, seat: str, random: Random) -> Script:
         """Acquire the lock and release it."""
-        while self._running():
+        while self._needs_grant():
             yield self._next_round_s()
             if (yield Call("acquire")) == "ok":
+                self.progress_s = self.now_s()
                 yield from self._hold(Call("release"), random)
 
     def leader(self, seat: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
-        while self._running():
+        while self._needs_grant():
             yield self._next_round_s()
             if (yield Call("lead")) != "ok":
                 continue
+            self.progress_s = self.now_s()
             if self.timeout_s and self.now_s() < self.timeout_s:
                 yield 0.6 * self.timeout_s  # the first leader renews once, and then depends on that renewal
             elif random.random() < 0.4:
@@ -136,6 +138,10 @@ class Work:
 
     def _running(self) -> bool:
         return self.now_s() < self.time_limit_s
+
+    def _needs_grant(self) -> bool:
+        """Return whether to go on asking. A grant after the time limit shows that nothing is stuck."""
+        return self.progress_s < self.time_limit_s and self._patient()
 
     def _patient(self) -> bool:
         return self.now_s() < max(self.time_limit_s, self.progress_s) + self.wait_s

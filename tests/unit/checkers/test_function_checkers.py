@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer.checkers.functions.delivery import Delivery
+from kingslayer.checkers.functions.delivery import Delivery, Succession
 from kingslayer.checkers.functions.holders import OneHolder
 from tests.unit.checkers.histories import Did, history
 
@@ -20,7 +20,7 @@ def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did
     return Did(f, key, None, kind, UNSET if kind == "fail" else "t" if f == "claim" else None, begin, end, process)
 
 
-def kinds(checker: OneHolder | Delivery, *ops: Did) -> list[str]:
+def kinds(checker: OneHolder | Delivery | Succession, *ops: Did) -> list[str]:
     """Return the kinds of the anomalies."""
     return [anomaly.kind for anomaly in checker.check(history(ops)).anomalies]
 
@@ -88,6 +88,38 @@ def test_delivery_agrees_with_a_search(fates: list[tuple[str, str]]) -> None:
         queues = [queue - {task} for queue in queues for task in ([op.answer] if op.kind == "ok" else [None, *queue])]
     ops += [Did("claim", None, None, "fail", None, at, at + 0.5) for at in range(10, 22)]
     assert bool(kinds(Delivery(10), *ops)) == all(queues)
+
+
+REFUSALS = [Did("acquire", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
+
+
+def test_a_stuck_lock() -> None:
+    """A lock is stuck only if it is certainly free while workers keep asking."""
+    grant, release, death = did(0, "acquire", 0, 1), did(0, "release", 2, 3), did(0, "die", 2, 3)
+    lasting, expiring = Succession(10, expires=False), Succession(10, expires=True)
+    assert kinds(lasting, grant, release, *REFUSALS) == kinds(expiring, grant, death, *REFUSALS) == ["stuck"]
+    assert lasting.check(history([grant, release, *REFUSALS, did(1, "acquire", 23, 24)])).status == "valid"
+    assert lasting.check(history([grant, death, *REFUSALS])).status == "unknown"
+    for weak in ([REFUSALS[0], REFUSALS[-1]], [each._replace(answer=UNSET) for each in REFUSALS]):
+        assert lasting.check(history([grant, release, *weak])).status == "unknown"
+
+
+@given(st.lists(st.tuples(*[st.sampled_from(["ok", "ok", "fail", "info"])] * 2), max_size=4))
+@settings(max_examples=60, deadline=None)
+def test_succession_agrees_with_a_search(turns: list[tuple[str, str]]) -> None:
+    """A stuck lock is free, whatever the calls of unknown outcome did. Without such calls, each free one is stuck."""
+    ops, is_held = [], {False}
+    for process, (taken, given_back) in enumerate([("ok", "ok"), *turns]):
+        ops.append(did(process, "acquire", 2 * process, 2 * process + 0.5, taken))
+        if taken == "ok":
+            ops.append(did(process, "release", 2 * process + 1, 2 * process + 1.5, given_back))
+            is_held = {"ok": {False}, "fail": {True}, "info": {False, True}}[given_back]
+        elif taken == "info":
+            is_held.add(True)
+    if kinds(Succession(10, expires=False), *ops, *REFUSALS):
+        assert is_held == {False}
+    else:
+        assert is_held == {True} or any(op.kind == "info" for op in ops)
 
 
 def explained(left: frozenset[Did], rules: OneHolder, now: float = 0, owner: object = None, free: float = 0) -> bool:

@@ -119,6 +119,12 @@ def test_a_lock_is_held_only_to_its_promises() -> None:
         Workers(Lease(timeout_s=0.01).connect, timeout=30, time_limit=1, seed=1).check_lock()
 
 
+def test_a_lock_that_never_expires_is_stuck() -> None:
+    """The grants before the first death do not make the run valid."""
+    with pytest.raises(AnomalyFound, match="stuck"):
+        Workers(Lease().connect, timeout=0.3, count=3, time_limit=2, patience=0.7, seed=1).check_lock()
+
+
 def test_a_method_that_never_succeeds_is_no_pass() -> None:
     """An exception is an unknown outcome, and the message shows it."""
     with pytest.raises(Inconclusive, match="StopIteration"):
