@@ -93,7 +93,9 @@ class Succession:
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{grant.who} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
         if not (is_free and _asked_for(self.wait_s, refusals)):
-            return Verdict(status="unknown", reasons=(f"{summary}; a worker that died or failed may still have it",))
+            return Verdict(
+                status="unknown", reasons=(f"{summary}; the calls since then do not prove that it is stuck",)
+            )
         why = "was given back" if is_given_back else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
         evidence = events_of(*filter(None, (grant, ending, refusals[0], refusals[-1])))

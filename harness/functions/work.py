@@ -62,7 +62,7 @@ class Work:
         board: shared with the clients.
         methods: those that the user's class has.
         now_s: returns the time since the start of the run.
-        time_limit_s: after this time, workers only ask for the tasks that still wait, or for one last grant.
+        time_limit_s: after this time, workers only ask for the tasks that still wait, or until the holder changes.
         wait_s: how long they ask for these in vain.
         timeout_s: after which a hold expires; None if no worker shall let that happen.
         checks_owner: whether workers may give back what they have lost.
@@ -77,6 +77,8 @@ class Work:
     timeout_s: float | None
     checks_owner: bool
     progress_s: float = 0.0
+    _holder: str = ""
+    _is_handed_over: bool = False
     _fates: Iterator[str] = field(default_factory=lambda: iter(FIRST_FATES))
 
     def claims(self, seat: str, random: Random) -> Script:
@@ -98,20 +100,32 @@ class Work:
         while self._needs_grant():
             yield self._next_round_s()
             if (yield Call("acquire")) == "ok":
-                self.progress_s = self.now_s()
+                is_last = self._granted(seat)
                 yield from self._hold(Call("release"), random)
+                if is_last:
+                    return
 
     def leader(self, seat: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
+        ending = Call("resign" if "resign" in self.methods else "die")
         while self._needs_grant():
             yield self._next_round_s()
             if (yield Call("lead")) != "ok":
                 continue
-            self.progress_s = self.now_s()
+            if self._granted(seat):
+                yield from self._hold(ending, random)
+                return
             if self.timeout_s and self.now_s() < self.timeout_s:
                 yield 0.6 * self.timeout_s  # the first leader renews once, and then depends on that renewal
             elif random.random() < 0.4:
-                yield from self._hold(Call("resign" if "resign" in self.methods else "die"), random)
+                yield from self._hold(ending, random)
+
+    def _granted(self, seat: str) -> bool:
+        """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
+        is_last = not self._running()
+        self._is_handed_over |= is_last and seat != self._holder
+        self._holder, self.progress_s = seat, self.now_s()
+        return is_last
 
     def _submit(self) -> Script:
         task = self.board.new_name("t")
@@ -140,8 +154,8 @@ class Work:
         return self.now_s() < self.time_limit_s
 
     def _needs_grant(self) -> bool:
-        """Return whether to go on asking. A grant after the time limit shows that nothing is stuck."""
-        return self.progress_s < self.time_limit_s and self._patient()
+        """Return whether to go on asking. A new holder after the time limit shows that nothing is stuck."""
+        return not self._is_handed_over and self._patient()
 
     def _patient(self) -> bool:
         return self.now_s() < max(self.time_limit_s, self.progress_s) + self.wait_s

@@ -71,7 +71,7 @@ class Lease:
             return await leader() == worker
 
         async def release() -> None:
-            if self.owner == worker or self.bug == "anybody releases":
+            if (self.owner == worker and self.bug != "nobody releases") or self.bug == "anybody releases":
                 self.until_s = 0
 
         return SimpleNamespace(leader=leader, acquire=acquire, release=release, resign=lambda: release())
@@ -123,6 +123,13 @@ def test_a_lock_that_never_expires_is_stuck() -> None:
     """The grants before the first death do not make the run valid."""
     with pytest.raises(AnomalyFound, match="stuck"):
         Workers(Lease().connect, timeout=0.3, count=3, time_limit=2, patience=0.7, seed=1).check_lock()
+
+
+@pytest.mark.parametrize("check", [Workers.check_lock, Workers.check_leader])
+def test_a_holder_that_cannot_give_back_is_stuck(check: Any) -> None:
+    """It is no progress that the same worker gets it again and again."""
+    with pytest.raises(AnomalyFound, match="stuck"):
+        check(Workers(Lease("nobody releases").connect, count=3, time_limit=0.1, patience=0.7, seed=1))
 
 
 def test_a_method_that_never_succeeds_is_no_pass() -> None:
