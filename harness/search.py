@@ -17,9 +17,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
-from kingslayer.errors import ClusterError, UsageError, describe
+from kingslayer.errors import ClusterError, ContractError, UsageError, describe
 from kingslayer.harness import session
 from kingslayer.harness.registry import find_system
+from kingslayer.harness.runner import Observer, Result
 from kingslayer.verdict import Summary
 
 VIRTUAL: Final = "memory"
@@ -27,20 +28,21 @@ VIRTUAL: Final = "memory"
 TELL_EVERY: Final = 10
 
 
-def search(config: RunConfig, seeds: int, tell: Callable[[str], None]) -> int | None:
+def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
     """Do runs with the seeds from `config.seed` on, until one is invalid.
 
     Args:
         config: of the runs.
         seeds: how many runs there are at most.
-        tell: receives a line now and again.
+        store: keeps the run that is returned.
+        observer: receives a line now and again, and the verdict of that run.
 
     Returns:
-        The first seed whose run is invalid; if there is none, the first whose run could not be judged; None if all runs
-        are valid.
+        The first invalid run; if there is none, the first that could not be judged; None if all runs are valid.
 
     Raises:
         UsageError: time is not virtual on this backend, or the runs are not possible as configured.
+        ContractError: that run is valid when it is repeated.
     """
     backend = config.backend or next(iter(find_system(config.system).backends))
     if backend != VIRTUAL:
@@ -48,17 +50,35 @@ def search(config: RunConfig, seeds: int, tell: Callable[[str], None]) -> int | 
         raise UsageError(f"--seeds is for runs in virtual time, and not for the backend {backend}", hint)
     session.check_run(config)
     configs = [replace(config, seed=config.seed + number) for number in range(seeds)]
+    if (found := _worst(configs, observer.phase)) is None:
+        return None
+    config, summary = found
+    observer.phase(f"seed {config.seed}: {summary.verdict}; repeating it for the report")
+    result = session.run(config, store, _Quiet(observer.warn))
+    if result.summary.verdict == "valid" and not result.summary.interrupted:
+        why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
+        raise ContractError(
+            f"seed {config.seed} was valid when it was repeated, but not the first time: {why}",
+            "the system depends on more than the seed, such as the order of a set; see docs/how-to-simulate.md",
+        )
+    observer.verdict(result)
+    return result
+
+
+def _worst(configs: Sequence[RunConfig], tell: Callable[[str], None]) -> tuple[RunConfig, Summary] | None:
+    """Return the first invalid run, or else the first one that is not valid."""
     found: Counter[str] = Counter()
-    undecided: int | None = None
+    undecided = None
     with closing(simulate(configs)) as summaries:
-        for seed, summary in enumerate(summaries, config.seed):
+        for config, summary in zip(configs, summaries, strict=True):
             found[summary.verdict] += 1
             if summary.verdict == "invalid":
-                return seed
+                return config, summary
             if summary.verdict != "valid" and undecided is None:
-                undecided = seed
-            if found.total() % TELL_EVERY == 0 or found.total() == seeds:
-                tell(f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}")
+                undecided = config, summary
+            if found.total() % TELL_EVERY == 0 or found.total() == len(configs):
+                counts = ", ".join(f"{count:,} {name}" for name, count in found.items())
+                tell(f"{found.total():,} of {len(configs):,} seeds: {counts}")
     return undecided
 
 
@@ -103,9 +123,15 @@ def _work(configs: Sequence[RunConfig], results: Connection) -> None:
 
 
 class _Quiet:
-    """An Observer that shows nothing."""
+    """An Observer that passes on nothing but warnings."""
+
+    def __init__(self, warn: Callable[[str], None] = lambda text: None) -> None:
+        self._warn = warn
+
+    def warn(self, text: str) -> None:
+        self._warn(text)
 
     def _ignore(self, *_: Any, **__: Any) -> None:
         pass
 
-    phase = progress = warn = verdict = _ignore
+    phase = progress = verdict = _ignore

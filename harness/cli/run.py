@@ -81,17 +81,14 @@ def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any
     SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; or a class of
     your own, such as my_module:MySystem.
     """
-    from msgspec.structs import replace
-
     from kingslayer.harness import search, session
 
     chosen, console = config(system, flags), output.Console(as_json=as_json)
-    if seeds is not None:
-        if (found := search.search(chosen, seeds, console.phase)) is None:
-            say("All runs are valid.")
-            return 0
-        chosen = replace(chosen, seed=found)
-    return session.run(chosen, store, console).summary.exit_code
+    result = session.run(chosen, store, console) if seeds is None else search.search(chosen, seeds, store, console)
+    if result is None:
+        say(f'{{"verdict": "valid", "seed": {chosen.seed}, "seeds": {seeds}}}' if as_json else "All runs are valid.")
+        return 0
+    return result.summary.exit_code
 
 
 def config(system: str, flags: dict[str, Any]) -> RunConfig:

@@ -133,15 +133,17 @@ class RunWorkload:
     def _simulate(self, config: RunConfig, system: str, seeds: int) -> Result:
         """Do runs in virtual time, and return the first one that is invalid, or else the first one."""
         __tracebackhide__ = True
+        if not isinstance(system, str):
+            raise UsageError(f"system={system!r} is no name", 'write it as a text, such as "my_module:MySystem"')
+        if seeds < 1:
+            raise UsageError(f"seeds={seeds} is not possible", "give 1 or more")
         name, version = split_system(system)
         config = msgspec.structs.replace(config, system=name, version=version, backend=VIRTUAL, hosts="")
         return self._run(config, lambda config: self._search(config, seeds), "")
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
-        found = search.search(config, seeds, Log().phase) if seeds > 1 else None
-        if found is not None:
-            config = msgspec.structs.replace(config, seed=found)
-        return session.run(config, self._store, Log())
+        found = search.search(config, seeds, self._store, Log()) if seeds > 1 else None
+        return found or session.run(config, self._store, Log())
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True

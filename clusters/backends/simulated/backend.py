@@ -73,11 +73,11 @@ class SimulatedNode(MemoryNode):
         return Process(self._loop, self, self.clock, self._storage, f"{self._loop.seed} {self.name} {self.starts}")
 
     async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
-        program, arguments = program_of(argv)
+        program, arguments, modules = program_of(argv)
         await super().start(argv, env=env, log=log)
         Path(self.folder).mkdir(exist_ok=True)
         process = self._processes[self.ip] = self._new_process()
-        process.is_watched = not program.__module__.startswith("kingslayer.")
+        process.modules = modules
         process.start(program(arguments, env or {}))
         return self.starts
 
@@ -106,7 +106,7 @@ class SimulatedNode(MemoryNode):
         return {**await super().condition(), "rules": [*await self.links.dropped(), *shaped[0], *shaped[1]]}
 
     async def lost(self) -> NoReturn:
-        hint = "use asyncio, and time.time() or time.monotonic(); see docs/how-to-simulate.md"
+        hint = "docs/how-to-simulate.md says what to use in its place"
         raise ContractError(await asyncio.shield(self._misuse), hint)
 
     def ended(self, code: int) -> None:

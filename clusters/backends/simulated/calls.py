@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache
-from threading import get_ident
+from threading import Thread, get_ident
 from typing import Any, Final
 
 from kingslayer.clusters.backends.simulated import files
@@ -27,6 +27,8 @@ FORBIDDEN: Final = frozenset(
         "subprocess.Popen",
         "os.system",
         "os.fork",
+        "os.chdir",
+        "os.kill",
         "_thread.start_new_thread",
     )
 )
@@ -53,6 +55,8 @@ _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
     *_clocks(),
     *files.REPLACEMENTS,
     (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})")),
+    (Thread, "start", lambda process, *_: process.refuse("Thread.start()")),  # not every Python audits it
+    (asyncio, "all_tasks", lambda process, *_, **__: set(process.tasks)),
     (os, "urandom", lambda process, _, count: process.random.randbytes(count)),
     (random, "_urandom", lambda process, _, count: process.random.randbytes(count)),
     (os, "_exit", lambda process, _, code: process.exit(code)),

@@ -6,6 +6,7 @@ import builtins
 import io
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from kingslayer.clusters.backends.simulated.process import File, Process
@@ -38,8 +39,10 @@ def _open_object(
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
     if not set(mode) & set("wax+"):
-        return real(file, mode, buffering, encoding, errors, newline, closefd, opener)
+        process.handles.add(opened := real(file, mode, buffering, encoding, errors, newline, closefd, opener))
+        return opened
     _require_alive(process)
+    _require_absolute(process, "open", file)
     raw = _RawFile(file, mode.replace("t", ""), closefd, opener)
     raw.process = process
     process.opened[raw] = None
@@ -53,11 +56,22 @@ def _open_object(
 
 def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
     _require_alive(process)
+    if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
+        _require_absolute(process, "os.open", path)
     descriptor: int = real(path, flags, *args, **options)
     process.opened[File(descriptor)] = None
     if flags & os.O_TRUNC:
         process.storage.flush(descriptor)
     return descriptor
+
+
+def _connect(process: Process, real: Any, database: Any, *args: Any, **options: Any) -> Any:
+    _require_alive(process)
+    if database not in ("", ":memory:") and not options.get("uri"):
+        _require_absolute(process, "sqlite3.connect", database)
+    options.setdefault("factory", _Database)
+    process.handles.add(connection := real(database, *args, **options))
+    return connection
 
 
 def _write(process: Process, real: Any, descriptor: int, data: Any, *at: int) -> int:
@@ -92,6 +106,12 @@ def _require_alive(process: Process) -> None:
         raise ProcessLookupError("this process was killed")
 
 
+def _require_absolute(process: Process, call: str, path: Any) -> None:
+    """Refuse a path in the current folder, which all simulated machines share with the user."""
+    if not isinstance(path, int) and not os.path.isabs(path):
+        process.refuse(f"{call}({os.fsdecode(path)!r}), with a relative path")
+
+
 REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (builtins, "open", _open_object),
     (io, "open", _open_object),
@@ -104,3 +124,11 @@ REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (os, "sync", lambda process, _: process.storage.flush_all()),
     *((os, name, _while_alive) for name in ("close", "rename", "replace", "remove", "unlink")),
 ]
+
+with suppress(ImportError):  # Python can be built without SQLite
+    import sqlite3
+
+    class _Database(sqlite3.Connection):
+        """A connection that a weak reference can point to."""
+
+    REPLACEMENTS.append((sqlite3, "connect", _connect))

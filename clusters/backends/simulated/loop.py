@@ -42,10 +42,16 @@ class SimulatedLoop(VirtualTimeLoop):
         self._ports = count(tcp.FIRST_PORT)
         self._zero_s = time.monotonic() - self.time()
         self._nobody = Context()
+        self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
 
     def run_forever(self) -> None:
         with simulated_calls(self, self._zero_s, self.seed):
             super().run_forever()
+
+    def stop(self) -> None:
+        if (process := PROCESS.get()) is not None:
+            process.refuse("loop.stop()")
+        super().stop()
 
     def soon_after(self, time_s: float, steps: int = 2) -> float:
         """Return one of the next steps after a time, most often the first."""
@@ -65,6 +71,7 @@ class SimulatedLoop(VirtualTimeLoop):
         process = PROCESS.get() if context is None else context.get(PROCESS)
         if process is not None:
             process.own(task)
+            self._owners.add(process)
         return task
 
     # What processes ask of the operating system

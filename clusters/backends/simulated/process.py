@@ -15,16 +15,23 @@ from os import close  # the real one, also while calls.py replaces it
 from random import Random
 from types import FrameType
 from typing import Any, Final, NoReturn, Protocol
+from weakref import WeakSet
 
 from kingslayer.clusters.backends.simulated.clock import Clock
+from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import Storage
 
 PROCESS: Final[ContextVar[Process | None]] = ContextVar("simulated process", default=None)
 """The process whose code runs now; None outside of all simulated processes."""
 
-_REAL_CLOCKS: Final = frozenset(
-    (datetime.now, datetime.utcnow, time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter)
-)
+_REAL_CLOCKS: Final = (datetime.now, datetime.utcnow, time.time, time.time_ns, time.monotonic, time.monotonic_ns)
+_REAL: Final = frozenset((*_REAL_CLOCKS, time.perf_counter, time.sleep, os.fsync, getattr(os, "fdatasync", None)))
+"""Functions that calls.py cannot replace everywhere: methods of C types, and what a library has imported by name."""
+
+BUSY_CALLS_MAX: Final = 100_000
+"""A program that makes more calls at one instant is in a loop that never lets virtual time pass."""
+
+_CALLED: Final = "a simulated program called"
 
 FAILED: Final = 1
 """The exit code of a program that ends with an exception."""
@@ -94,9 +101,11 @@ class Process:
 
     Attributes:
         context: in which its code runs.
-        is_watched: calls of real clocks are looked for. That takes time.
+        modules: of a user's program, whose calls are also watched for mistakes. None for a program of kingslayer.
         is_in_thread: the code that runs now stands for another thread.
-        opened: its connections and files.
+        opened: its connections, and the files that it writes.
+        handles: its other files and its databases. They may hold locks, and close themselves if it drops them.
+        tasks: its tasks that have not ended.
         listening: by port, what listens there.
         handlers: by number, what handles a signal.
         random: for what the program gets from the operating system as random.
@@ -107,16 +116,19 @@ class Process:
         self.context = Context()
         self.context.run(PROCESS.set, self)
         self.is_alive = True
-        self.is_watched = self.is_in_thread = False
+        self.is_in_thread = False
+        self.modules: OwnModules | None = None
+        self.handles: WeakSet[Opened] = WeakSet()
         self.opened: dict[Opened, None] = {}  # in their order, so that a run replays exactly
         self.listening: dict[int, Any] = {}
         self.handlers: dict[int, Callable[[], object]] = {}
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
         self._loop, self._machine = loop, machine
-        self._stops = 0
+        self._stops = self._busy_calls = 0
+        self._busy_s = 0.0
         self._waiting: list[Call] = []
         self._printed = ""
-        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self.tasks: dict[asyncio.Task[Any], None] = {}
 
     def start(self, program: Coroutine[Any, Any, int | None]) -> None:
         """Run a program. It returns its exit code; None is 0."""
@@ -139,8 +151,9 @@ class Process:
             self._waiting.append(call)
         elif self.is_alive or call.at_s is None:
             try:
-                if self.is_watched:
-                    self._watch(call)
+                if self.modules:
+                    with self.modules:
+                        self._watch(call)
                 else:
                     call.context.run(call.callback, *call.args)
             except SystemExit as error:
@@ -150,11 +163,19 @@ class Process:
                 self.log(traceback.format_exc())
 
     def _watch(self, call: Call) -> None:
-        """Make a call, and refuse the clocks that cannot be replaced: methods of C types, and early imports."""
+        """Make a call, and refuse what calls.py cannot see."""
+        now_s = self._loop.time()
+        self._busy_calls = self._busy_calls + 1 if now_s == self._busy_s else 0
+        self._busy_s = now_s
+        if self._busy_calls == BUSY_CALLS_MAX and self.is_alive:
+            self._machine.misused(f"{_CALLED} asyncio.sleep(0) or call_soon() again and again, and let no time pass")
+            self._machine.ended(FAILED)
+        elif self._busy_calls > 2 * BUSY_CALLS_MAX:
+            return  # it ignores its end
 
         def look(frame: FrameType, event: str, function: Any) -> None:
-            if event == "c_call" and function in _REAL_CLOCKS:
-                self.refuse(f"{function.__qualname__}() at {frame.f_code.co_filename}:{frame.f_lineno}, a real clock")
+            if event == "c_call" and function in _REAL:
+                self.refuse(f"{function.__qualname__}() at {frame.f_code.co_filename}:{frame.f_lineno}, the real one")
 
         before = sys.getprofile()
         sys.setprofile(look)
@@ -165,7 +186,7 @@ class Process:
 
     def refuse(self, call: str) -> NoReturn:
         """End the run because of a call that would leave the simulation, even if the program catches the error."""
-        what = f"a simulated program called {call}"
+        what = f"{_CALLED} {call}"
         self._machine.misused(what)
         raise SimulationError(what)
 
@@ -192,8 +213,8 @@ class Process:
     def own(self, task: asyncio.Task[Any]) -> None:
         """Take note of a task that runs in this process."""
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001 (it ends with the process)
-        self._tasks[task] = None
-        task.add_done_callback(lambda ended: self._tasks.pop(ended, None))
+        self.tasks[task] = None
+        task.add_done_callback(lambda ended: self.tasks.pop(ended, None))
 
     def signal(self, number: int) -> bool:
         """Let the program handle a signal. Return False if it does not."""
@@ -217,10 +238,10 @@ class Process:
         self.is_alive = False
         self.resume()  # its tasks must end now, and not when the garbage collector finds them
         self.listening.clear()
-        for each in reversed([*self.opened]):  # a file object before its descriptor
+        for each in reversed([*self.opened, *self.handles]):  # a file object before its descriptor
             each.close()
         self.opened.clear()
-        for task in [*self._tasks]:
+        for task in [*self.tasks]:
             task.cancel()
 
 

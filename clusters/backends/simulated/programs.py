@@ -5,9 +5,11 @@ from __future__ import annotations
 import importlib.util
 import runpy
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final, cast
 
+from kingslayer.clusters.backends.simulated.modules import OwnModules, place_of
 from kingslayer.errors import ContractError
 
 ENTRY: Final = "simulated"
@@ -17,8 +19,10 @@ Program = Callable[[Sequence[str], Mapping[str, str]], Coroutine[Any, Any, int |
 """Runs a program. It takes its arguments and its environment, and returns the exit code."""
 
 
-def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str]]:
-    """Return the program of a command line, and its arguments.
+def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules | None]:
+    """Return the program of a command line, its arguments, and its modules.
+
+    The modules are None for a program of kingslayer. It keeps no state in them, and new imports would be slow.
 
     Args:
         argv: such as ["python3", "server.py", "--port=80"] or ["python3", "-m", "server"].
@@ -30,17 +34,22 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str]]:
         raise ContractError(f"{argv[0]} cannot be simulated: it is no program of Python", "use another --backend")
     is_module = argv[1] == "-m"
     name, arguments = (argv[2], argv[3:]) if is_module else (argv[1], argv[2:])
-    if is_module:
-        found = importlib.util.find_spec(f"{name}.__main__") if _is_package(name) else None
-        module = vars(importlib.import_module(found.name if found else name))
-    else:
-        module = runpy.run_path(name)
+    place = place_of(importlib.util.find_spec(name.partition(".")[0])) if is_module else Path(name)
+    if place is None or not place.exists():
+        hint = "give the whole path of a file, or a module that kingslayer can import"
+        raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
+    modules = None if name.startswith("kingslayer.") else OwnModules(place)
+    with modules or nullcontext():
+        module = _import_main(name) if is_module else runpy.run_path(name)
     if ENTRY not in module:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
         raise ContractError(message, "docs/how-to-simulate.md shows an example")
-    return cast(Program, module[ENTRY]), arguments
+    return cast(Program, module[ENTRY]), arguments, modules
 
 
-def _is_package(name: str) -> bool:
-    found = importlib.util.find_spec(name)
-    return found is not None and found.submodule_search_locations is not None
+def _import_main(name: str) -> Mapping[str, Any]:
+    """Return the globals of the module that `python -m` would run."""
+    module = importlib.import_module(name)
+    if hasattr(module, "__path__") and importlib.util.find_spec(f"{name}.__main__"):
+        module = importlib.import_module(f"{name}.__main__")
+    return vars(module)

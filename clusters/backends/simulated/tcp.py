@@ -8,6 +8,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from typing import Any, Final, Protocol
 
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
@@ -244,7 +245,7 @@ class Server(asyncio.AbstractServer):
 
     def __init__(self, process: Process, port: int) -> None:
         self._process, self._port = process, port
-        self.sockets = ()
+        self.sockets = (SimpleNamespace(getsockname=lambda: (process.ip, port)),)
 
     def close(self) -> None:
         self._process.listening.pop(self._port, None)
@@ -285,6 +286,7 @@ async def connect(loop: Loop, links: Links, factory: Callable[[], Any], ip: str,
     """
     process = PROCESS.get()
     own = CLIENTS if process is None else process.ip
+    ip = own if ip in ("127.0.0.1", "localhost") else ip
     await asyncio.sleep(loop.soon_after(loop.time()) - loop.time())
     while links.links[own, ip].is_cut or links.links[ip, own].is_cut:
         changed = asyncio.Event()

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from kingslayer.clusters.backends.simulated import process
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.process import File
@@ -116,7 +117,8 @@ def test_a_process_closes_only_its_own_files(tmp_path: Path) -> None:
 async def does(node: SimulatedNode, *lines: str) -> list[str]:
     """Start a program with these lines, in which `path` is a file. Return what it prints within a second."""
     program = Path(node.folder).with_suffix(".py")
-    head = "import asyncio, datetime, os, socket, subprocess, time\nasync def simulated(words, _):\n  path, = words"
+    head = "import asyncio, datetime, os, socket, sqlite3, subprocess, threading, time\n"
+    head += "async def simulated(words, _):\n  path, = words"
     program.write_text("\n  ".join([head, *lines]))
     await node.start(["python3", str(program), f"{node.folder}/data"])
     known = await node.size("server.log")
@@ -142,10 +144,20 @@ def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
         ("subprocess.run(['true'])", "subprocess.Popen"),
         ("with socket.socket() as real: real.connect(('127.0.0.1', 1))", "socket.connect"),
         ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4"),
+        ("import posix; posix.fsync(1)", "fsync"),
+        ("threading.Thread().start()", "Thread.start"),
+        ("open('data', 'w')", r"open\('data'\), with a relative path"),
+        ("os.chdir('.')", "os.chdir"),
+        ("os.kill(os.getpid(), 0)", "os.kill"),
+        ("asyncio.get_running_loop().stop()", "loop.stop"),
+        ("for _ in range(200): await asyncio.sleep(0)", r"asyncio.sleep\(0\)"),
     ],
 )
-def test_a_call_that_leaves_the_simulation_is_an_error(line: str, named: str, tmp_path: Path) -> None:
+def test_a_call_that_leaves_the_simulation_is_an_error(
+    line: str, named: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The error names the call, and the server is not accused of a crash."""
+    monkeypatch.setattr(process, "BUSY_CALLS_MAX", 100)
 
     async def work(nodes: list[SimulatedNode]) -> None:
         await does(nodes[1], line)
@@ -178,6 +190,50 @@ def test_only_flushed_data_survive_a_power_cut(fault: str, left: str, tmp_path: 
         return Path(nodes[1].folder, "data").read_text()
 
     assert on_nodes(tmp_path, work) == left
+
+
+@pytest.mark.parametrize("as_module", [False, True])
+def test_globals_die_with_their_process(as_module: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """So do those of a module beside the program. A later import in the same process gives the same module."""
+    (tmp_path / "its_state.py").write_text("starts = []")
+    lines = ["async def simulated(*_):", "starts.append(1)", "import its_state", "print(its_state.starts)"]
+    (program := tmp_path / "its_server.py").write_text("from its_state import starts\n" + "\n  ".join(lines))
+    monkeypatch.syspath_prepend(tmp_path)
+
+    async def work(nodes: list[SimulatedNode]) -> bytes:
+        for _ in range(2):
+            await nodes[1].start(["python3", *(["-m", program.stem] if as_module else [str(program)])])
+            await asyncio.sleep(1)
+        return await nodes[1].read("server.log")
+
+    assert on_nodes(tmp_path, work).splitlines().count(b"[1]") == 2
+    assert "its_state" not in sys.modules
+
+
+def test_a_killed_process_holds_no_lock(tmp_path: Path) -> None:
+    """Its successor can use the database at once."""
+    lines = "global db; db = sqlite3.connect(path, timeout=0)", "db.execute('BEGIN EXCLUSIVE')", "print('locked')"
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        for _ in range(2):
+            assert await does(nodes[1], *lines, "await asyncio.sleep(9)") == ["locked"]
+            await nodes[1].signal(signal.SIGKILL)
+
+    on_nodes(tmp_path, work)
+
+
+def test_a_program_sees_only_its_own_machine(tmp_path: Path) -> None:
+    """The tasks of the harness are hidden from it, and localhost is its node."""
+
+    async def work(nodes: list[SimulatedNode]) -> list[str]:
+        return await does(
+            nodes[1],
+            "server = await asyncio.start_server(lambda _, writer: writer.close(), port=81)",
+            "(await asyncio.open_connection('localhost', 81))[1].close()",
+            "print(len(asyncio.all_tasks()), *server.sockets[0].getsockname())",
+        )
+
+    assert on_nodes(tmp_path, work) == ["1 192.0.2.2 81"]
 
 
 def test_programs_feel_faults_of_disks_and_clocks(tmp_path: Path) -> None:
@@ -244,3 +300,18 @@ def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
     found = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 4, found.stderr
     assert "a verdict needs" in found.stdout
+
+
+def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
+    """This system has its bug only in the processes that search."""
+    (tmp_path / "moody.py").write_text(
+        "from multiprocessing import parent_process\n"
+        "from kingslayer.clusters.systems.memory import Memory\n"
+        "class Moody(Memory):\n"
+        "  def __init__(self, version='', options=None):\n"
+        "    super().__init__('', parent_process() and {'bug': 'stale-reads'})"
+    )
+    words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
+    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (found.returncode, found.stdout) == (4, "")
+    assert "seed 1 was valid when it was repeated" in found.stderr

@@ -1,0 +1,58 @@
+"""A user's modules in a simulation. Each process imports them anew, so their globals die with it."""
+
+from __future__ import annotations
+
+import sys
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import ModuleType
+from typing import Final
+
+_LIBRARIES: Final = ("site-packages", "dist-packages")
+
+
+class OwnModules:
+    """Inside a `with` block, `sys.modules` has one process's copies of the modules beside its program.
+
+    Args:
+        program: the file or folder of the program's top-level module.
+    """
+
+    def __init__(self, program: Path) -> None:
+        self._program = program.resolve()
+        self._names: set[str] = set()
+        self._shared_count = 0
+        self._aside: dict[str, ModuleType] = {}
+
+    def __enter__(self) -> None:
+        sys.path.insert(0, str(self._program.parent))
+        self._swap()
+
+    def __exit__(self, *_: object) -> None:
+        self._swap()
+        sys.path.remove(str(self._program.parent))
+
+    def _swap(self) -> None:
+        modules = sys.modules
+        if len(modules) - len(self._names & modules.keys()) != self._shared_count:  # something was imported
+            tops = {name for name, module in [*modules.items()] if "." not in name and self._is_own(name, module)}
+            self._names |= {name for name in modules if name.partition(".")[0] in tops}
+        taken = {name: modules.pop(name) for name in self._names if name in modules}
+        self._shared_count = len(modules)
+        modules.update(self._aside)
+        self._aside = taken
+
+    def _is_own(self, name: str, module: ModuleType) -> bool:
+        if name in ("__main__", "kingslayer") or name in sys.stdlib_module_names:
+            return False
+        if (place := place_of(getattr(module, "__spec__", None))) is None:
+            return False
+        return place == self._program if place.parent.name in _LIBRARIES else place.parent == self._program.parent
+
+
+def place_of(spec: ModuleSpec | None) -> Path | None:
+    """Return the folder of a package, or the file of another module; None if there is neither."""
+    if spec is None:
+        return None
+    place = next(iter(spec.submodule_search_locations or ()), spec.origin if spec.has_location else None)
+    return None if place is None else Path(place).resolve()
