@@ -125,15 +125,15 @@ SIMULATED: Final = Target(
     "coordinator --backend memory --nodes 3 --interval 2 --rate 100",
     15,
     """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
-alone does not find: it has no clients and no services. A search tries up to 10 seeds, for 15 virtual seconds each.""",
+alone does not find: it has no clients and no services. A search tries up to 30 seeds, for 15 virtual seconds each.""",
     COORDINATOR.summaries,
     {
         "commit-of-old-term": ("register", "partition,kill"),
         "answer-by-index": ("register", "partition"),
         "damage-taken-for-the-end": ("register", "tests/attacks/damage-after-partition.toml"),
-        "snapshot-goes-back": ("register", "tests/attacks/slow-follower.toml --rate 200 --option entries=20"),
+        "snapshot-goes-back": ("register", "tests/attacks/short-stalls.toml --rate 200 --option entries=20"),
         "snapshot-merges": ("lease", "kill,partition --interval 6 --rate 500 --concurrency 60 --option entries=200"),
-        "snapshot-without-leases": ("lease", "partition,kill --option entries=200"),
+        "snapshot-without-leases": ("lock", "kill --option entries=20"),
         "forwarded-twice": ("register", "partition,kill --op-timeout 3"),
         "read-by-belief": ("register", "partition --op-timeout 0.3"),
         "read-too-early": ("register", "kill,pause"),
@@ -144,7 +144,7 @@ alone does not find: it has no clients and no services. A search tries up to 10 
         "watch-from-here": ("watch", "partition,pause"),
         "tokens-by-leader": ("lock", "kill --option entries=200"),
     },
-    runs=10,
+    runs=30,
 )
 
 _MEMORY_PLANS: Final[Mapping[tuple[str, str], Iterable[str]]] = {
