@@ -40,7 +40,8 @@ class Clock(Part):
         self.apply()
 
     def do_restore(self) -> None:
-        if trouble := self.restore():
+        # A container keeps one offset. So an error hits only a new program, such as one that `docker pause` has frozen.
+        if (trouble := self.restore()) and not self.machine.foreign:
             raise Refused(f"the skew was not in effect all the time: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
-from kingslayer.clusters.agent.processes import Refused, descendants, parents
+from kingslayer.clusters.agent.processes import Refused, descendants, is_runtime, parents
 from kingslayer.clusters.agent.rights import spawn
 
 if TYPE_CHECKING:
@@ -66,7 +66,8 @@ class Machine:
         self.reap()
         if self.foreign:
             table = parents()
-            return sorted(table.keys() - {os.getpid()} - descendants(os.getpid(), table))
+            theirs = table.keys() - {os.getpid()} - descendants(os.getpid(), table)
+            return sorted(pid for pid in theirs if not is_runtime(pid))
         return [self.server.pid, *descendants(self.server.pid, parents())] if self.server else []
 
     def reap(self) -> None:

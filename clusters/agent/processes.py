@@ -37,6 +37,16 @@ def parents() -> dict[int, int]:
     return found
 
 
+def is_runtime(pid: int) -> bool:
+    """Return whether a process is still runc, which starts the program of a `docker exec` or of a health check.
+
+    It has several threads and is about to call exec. That call and a tracer of these threads would wait for each other.
+    """
+    with contextlib.suppress(OSError), open(f"/proc/{pid}/comm", "rb") as file:
+        return file.read().startswith(b"runc:[")
+    return False
+
+
 def descendants(root: int, parent_of: dict[int, int]) -> set[int]:
     """Return the pids below `root` in a {pid: parent} table."""
     found, grew = {root}, True

@@ -17,6 +17,7 @@ import ctypes
 import errno
 import json
 import os
+import select
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -294,10 +295,14 @@ def in_child(function: Callable[[], Any]) -> Any:
             os._exit(0)
     os.close(theirs)
     with open(ours, "rb") as pipe:
+        waiting = select.poll()
+        waiting.register(pipe)
+        if not waiting.poll(1.5 * TIMEOUT_S * 1000):  # the child's own alarm does not end a ptrace() that hangs
+            os.kill(child, signal.SIGKILL)
         said = pipe.read()
     os.waitpid(child, 0)
     if not said:
-        raise Refused("the child process that does this was killed")
+        raise Refused("the child process that does this was killed, or hung")
     answer = json.loads(said)
     if "ok" in answer:
         return answer["ok"]

@@ -83,7 +83,7 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
     """Return the links between two groups of containers in both directions, by network.
 
     Raises:
-        UsageError: there are none.
+        UsageError: there are none; or both groups are the same, and one of its containers has none.
     """
     links: dict[str, set[Link]] = {}
     for one, other in ((one, other) for one in these for other in those if one.id != other.id):
@@ -92,6 +92,9 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
     if not links:
         names = ", ".join(dict.fromkeys(each.name for each in (*these, *those)))
         raise UsageError(f"there is no link between {names}", "choose different containers that share a network")
+    linked = {name for each in links.values() for name, _ in each}
+    if these == those and (alone := [each.name for each in these if each.name not in linked]):
+        raise UsageError(f"{alone[0]} shares no network with the other containers", "leave it out")
     return {network: sorted(links[network]) for network in sorted(links)}
 
 

@@ -49,6 +49,8 @@ async def kill(chosen: Sequence[Container]) -> AsyncIterator[dict[str, Any]]:
     targets, up = running(look_at(chosen)), look()
     for each in targets:
         check_kill(each, up)
+    # The engine gives out the lowest free address. In another order, the containers would swap theirs.
+    targets.sort(key=lambda each: sorted(map(socket.inet_aton, each.addresses.values())))
     async with _stopped(targets, "kill", "exited", "start") as states:
         yield states
 

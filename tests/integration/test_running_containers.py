@@ -150,6 +150,25 @@ def test_a_failing_test_heals(containers: Containers, three: Three, fault: str, 
     until_now(lambda: serves(three[2]), "the heal", 30)
 
 
+@long
+@pytest.mark.usefixtures("three")
+def test_a_skew_lasts_while_programs_start(containers: Containers) -> None:
+    """`docker exec` starts them as a health check does, and none of them hangs."""
+    with web_container() as name, containers(name).clock():
+        for _ in range(100):
+            docker("exec", name, "busybox", "true")
+        assert hours_ahead(addresses(name)[0]) == 1
+
+
+@long
+def test_killed_containers_keep_their_addresses(containers: Containers, three: Three) -> None:
+    """The order of their names does not matter."""
+    before = [*map(addresses, three)]
+    with containers(*reversed(three)).kill():
+        pass
+    assert [*map(addresses, three)] == before
+
+
 HOLDER = """
 import os, signal, sys
 from kingslayer import Containers

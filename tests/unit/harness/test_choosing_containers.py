@@ -65,6 +65,9 @@ def test_links_need_a_shared_network() -> None:
     assert links_between([CACHE], [CACHE, api, web]) == {"back": [("api", "cache"), ("cache", "api")]}
     with pytest.raises(UsageError, match="no link between cache, web"):
         links_between([CACHE], [web])
+    group = [CACHE, replace(CACHE, id="3", name="replica"), web]
+    with pytest.raises(UsageError, match="web shares no network"):
+        links_between(group, group)
 
 
 @pytest.mark.parametrize(
