@@ -55,8 +55,8 @@ def checker_for(name: str, **limits: Any) -> Checker:
 
     Args:
         name: the model, one of MODEL_NAMES. "semaphore:3" is a semaphore with three permits.
-        limits: time_limit_s, max_configurations and clock; see Linearizable. Transactions have only `consistency`, the
-            name of a level.
+        limits: time_limit_s, max_configurations and clock; see Linearizable. Transactions have only `consistency` and
+            `is_complete`; see ListAppend.
 
     Raises:
         UsageError: no model or level has that name.

@@ -75,7 +75,7 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
     """Return what a process did, without a subject: "wrote 4", "got the lock for 2 s"."""
     asked = words.asked_text(invoke, show)
     if complete is None or complete.type == "info":
-        return f"asked for “{asked}” and got no answer, so it may have happened"
+        return f"asked for “{asked}” and did not learn the outcome, so it may have happened"
     if complete.type == "fail":
         if invoke.f == "cas" and complete.observed is not UNSET:
             return f"tried a compare-and-set ({asked}), and was told that the value was {show(complete.observed)}"

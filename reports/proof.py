@@ -66,11 +66,13 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
 
 def circle(anomaly: Anomaly, spans: Sequence[Span]) -> tuple[str, ...]:
     """Return why each transaction of a cycle comes before the next one; nothing if the anomaly is no cycle."""
-    who = {span.index: span.process for span in spans}
+    sources = dict.fromkeys(link.source for link in anomaly.cycle or ())
+    shown = {span.index for span in spans}
+    names = {event: f"T{number}" for number, event in enumerate(sources, 1) if event in shown}
     return tuple(
-        words.sentence(f"{link.because}. So {who[link.source]} must come before {who[link.target]}")
+        words.sentence(f"{link.because}. So {names[link.source]} must come before {names[link.target]}")
         for link in anomaly.cycle or ()
-        if link.because and {link.source, link.target} <= who.keys()
+        if link.because and {link.source, link.target} <= names.keys()
     )
 
 

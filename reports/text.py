@@ -175,7 +175,7 @@ def _anomalies(summary: Summary, history: History, columns: int, most: int) -> l
 def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     spans = Events(history).spans(anomaly.witness)
     lines = [name_of(anomaly), *_indented(words.sentence(anomaly.summary), columns)]
-    for row in _table(latest(spans, _SPANS_MAX), timed=bool(history.clock.unit)):
+    for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=bool(history.clock.unit)):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
@@ -186,7 +186,7 @@ def _indented(text: str, columns: int) -> list[str]:
     return textwrap.wrap(text, columns, initial_indent="  ", subsequent_indent="  ")
 
 
-def _table(spans: Sequence[Span], *, timed: bool) -> list[str]:
+def _table(spans: Sequence[Span], columns: int, *, timed: bool) -> list[str]:
     """Return a table of operations with their times, or with the indexes of their events if there are no times."""
     if not spans:
         return []
@@ -202,6 +202,8 @@ def _table(spans: Sequence[Span], *, timed: bool) -> list[str]:
         for span in spans
     ]
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
+    if sum(width + 2 for width in widths[:-1]) + len(rows[0][-1]) > columns:
+        widths[-2] = 0  # or one long operation would push all outcomes to lines of their own
     right = 2 if timed else 1
     return [
         "  ".join(

@@ -71,5 +71,5 @@ class Availability:
         if (len(ended) - len(certain)) / len(ended) >= self._share:
             return Verdict(status="unknown", reasons=(f"{summary}, but the machine stalled meanwhile",))
         op, end = certain[0]
-        summary += f". The first other one, of {op.who}, ended with: {end.error}"
+        summary += f". The first that did not succeed, of {op.who}, ended with: {end.error}"
         return verdict_of(self.name, [Finding("unavailable", summary, op.events)])

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.transactions.facts import Facts
+from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts, key_name
 from kingslayer.checkers.transactions.graph import Step
 from kingslayer.checkers.transactions.levels import OF_LEVELS, STRONGEST, Edge, Level, Stage, level
 from kingslayer.checkers.transactions.lists import facts_of_lists
@@ -15,7 +15,6 @@ from kingslayer.checkers.transactions.registers import facts_of_registers
 from kingslayer.checkers.words import show
 from kingslayer.history import History, Operation
 from kingslayer.lines import without_collections
-from kingslayer.op import thaw
 from kingslayer.verdict import Link, Verdict
 
 _REASONS: Final = {
@@ -70,6 +69,7 @@ class ListAppend:
 
     Args:
         consistency: the name of a level; see levels.LEVELS.
+        is_complete: the history has all writes, as that of a run does. Then a "value never written" is an anomaly, too.
 
     Raises:
         UsageError: there is no such level.
@@ -78,9 +78,10 @@ class ListAppend:
     model: ClassVar[str] = "list-append"
     write: ClassVar[str] = "append"
 
-    def __init__(self, consistency: str = STRONGEST, **_: object) -> None:
+    def __init__(self, consistency: str = STRONGEST, *, is_complete: bool = False, **_: object) -> None:
         self.name = self.model
         self._consistency = consistency
+        self._is_complete = is_complete
         self._level = level(consistency)
 
     def check(self, history: History) -> Verdict:
@@ -97,6 +98,7 @@ class ListAppend:
         facts = self.facts(transactions, self._level)
         facts.in_order(self._level.order)
         found = [each for each in facts.findings if each.kind in self._level.others or each.kind not in OF_LEVELS]
+        found = [each for each in found if self._is_complete or each.kind != NEVER_WRITTEN]
         found += _cycles(transactions, facts, self._level)
         if facts.undecided and not found:
             return Verdict(status="unknown", engine=self.model, reasons=tuple(facts.undecided.values())[:_REASONS_MAX])
@@ -105,7 +107,7 @@ class ListAppend:
             found,
             engine="cycles of dependencies",
             proved=f"No transaction contradicts the level {self._consistency}.",
-            reasons=[_strange(facts.strange)] if facts.strange else (),
+            reasons=[_strange(facts.strange)] if facts.strange and not self._is_complete else (),
         )
 
     @staticmethod
@@ -151,13 +153,13 @@ def _cycles(transactions: Transactions, facts: Facts, level: Level) -> list[Find
         return []
     for order in dict.fromkeys((Edge(0), level.order)):
         for stage in level.cycles:
-            if found := [_finding(transactions, steps, stage) for steps in facts.graph.cycles(stage, order)]:
+            if found := [_finding(transactions, facts, steps, stage) for steps in facts.graph.cycles(stage, order)]:
                 return found
     raise AssertionError("the last kind of cycle includes all others")
 
 
-def _finding(transactions: Transactions, steps: Sequence[Step], stage: Stage) -> Finding:
-    keys = {step.key: show(thaw(transactions.parts.keys[step.key])) if step.key >= 0 else "" for step in steps}
+def _finding(transactions: Transactions, facts: Facts, steps: Sequence[Step], stage: Stage) -> Finding:
+    keys = {step.key: facts.name(step.key) if step.key >= 0 else "" for step in steps}
     names = {number: f"T{count}" for count, number in enumerate(dict.fromkeys(step.source for step in steps), 1)}
     reasons = [
         _REASONS[step.kind].format(one=names[step.source], other=names[step.target], key=keys[step.key])
@@ -183,15 +185,19 @@ def _finding(transactions: Transactions, steps: Sequence[Step], stage: Stage) ->
             operations[step.source].invocation.index,
             operations[step.target].invocation.index,
             _LINKS[step.kind].format(key=keys[step.key]),
-            _because(step.kind, operations[step.source], operations[step.target], keys[step.key]),
+            _because(step, names, operations, keys[step.key]),
         )
         for step in steps
     )
     wrong = next((operations[step.source] for step in steps if step.kind is Edge.RW), None)
-    return Finding(kind, summary, events_of(*operations.values()), cycle=() if more else tuple(links), wrong=wrong)
+    ordered = {step.key for step in steps if step.kind is Edge.WW} & facts.longest_readers.keys()
+    readers = (transactions.history.operation(facts.longest_readers[key]) for key in ordered)
+    events = events_of(*operations.values(), *readers)
+    return Finding(kind, summary, events, cycle=() if more else tuple(links), wrong=wrong)
 
 
-def _because(edge: Edge, one: Operation, other: Operation, key: str) -> str:
-    parts = (other.answer or other.invocation).value
-    written = [show(value) for f, name, value in parts if f not in READ and show(name) == key] or ["value"]
-    return _BECAUSE[edge].format(one=one.who, other=other.who, key=key, value=written[-1])
+def _because(step: Step, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
+    one, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
+    parts = (operations[step.target].answer or operations[step.target].invocation).value
+    written = [show(value) for f, name, value in parts if f not in READ and key_name(name) == key] or ["value"]
+    return _BECAUSE[step.kind].format(one=one, other=other, key=key, value=written[-1])

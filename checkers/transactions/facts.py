@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +15,9 @@ from kingslayer.checkers.transactions.succession import distinct, spans, success
 from kingslayer.checkers.words import show
 from kingslayer.history import FAIL, INFO, NEVER_COMPLETES, OK
 from kingslayer.op import thaw
+
+NEVER_WRITTEN: Final = "value never written"
+"""An anomaly only if the history is known to be complete."""
 
 
 class Versions(NamedTuple):
@@ -35,6 +38,11 @@ class Versions(NamedTuple):
     newer: Numbers
 
 
+def key_name(key: object) -> str:
+    """Return a key for messages. A bare number would look like a value."""
+    return f"key {key}" if type(key) is int else show(key)
+
+
 class Facts:
     """The dependencies and the findings.
 
@@ -45,6 +53,7 @@ class Facts:
         graph: a node for each transaction, and what must come before what.
         findings: anomalies that a single key shows. Not every level forbids them.
         strange: how many values were read that no transaction here wrote.
+        longest_readers: by key, the transaction whose read shows the order of the appends to that list.
         undecided: for each key whose writes cannot be told apart, why. Such a key proves nothing.
         committed: bool[transactions], which certainly took effect.
         failed: bool[transactions], which certainly did not.
@@ -57,6 +66,7 @@ class Facts:
         self.graph = Graph(len(columns))
         self.findings: list[Finding] = []
         self.strange = 0
+        self.longest_readers: dict[int, int] = {}
         self.undecided: dict[int, str] = {}
         self.committed = columns.outcome == OK
         self.failed = columns.outcome == FAIL
@@ -75,13 +85,19 @@ class Facts:
         operations = [self._history.operation(number) for number in numbers]
         self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key]), wrong=operations[0]))
 
+    def found_strange(self, count: int, value: str, key: int, reader: int) -> None:
+        """Take note of so many values that nobody wrote, and add a finding for one of them."""
+        self.strange += count
+        summary = f"{self.who(reader)} saw {value} in {self.name(key)}, but no transaction wrote it there"
+        self.found(NEVER_WRITTEN, summary, key, reader)
+
     def who(self, number: int) -> str:
         """Return the process of a transaction, for messages."""
         return self._history.operation(number).who
 
     def name(self, key: int) -> str:
         """Return a key for messages."""
-        return show(thaw(self._keys[key]))
+        return key_name(thaw(self._keys[key]))
 
     def in_order(self, order: Edge) -> None:
         """Add dependencies for the order of each process, or for the order of real time."""
@@ -148,6 +164,8 @@ class Facts:
             if at and seen[at - 1] == seen[at]:
                 continue  # two of them are enough
             one, other, key = int(reader[at]), int(reader[at + 1]), int(versions.key[seen[at]])
-            summary = f"{self.who(one)} and {self.who(other)} both wrote to {self.name(key)} and had seen the same "
+            first, second = self.who(one), self.who(other)
+            who = f"two transactions of {first}" if first == second else f"{first} and {second}"
+            summary = f"{who} both wrote to {self.name(key)} and had seen the same "
             summary += "version of it, so neither took the other's update into account"
             self.found(LOST_UPDATE, summary, key, one, other)

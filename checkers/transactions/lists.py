@@ -101,6 +101,7 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
         lists = _longest(reads, appends)
     if len(lists.key):
         _depend(lists, reads, appends, facts)
+    facts.longest_readers = dict(zip(lists.key.tolist(), lists.reader.tolist(), strict=True))
     return facts
 
 
@@ -241,7 +242,9 @@ def _writers(lists: _Lists, appends: _Appends, facts: Facts) -> Numbers:
     """Return who appended each element that was read; -1: nobody in this history, or a transaction that had failed."""
     writers = np.append(appends.number, -1)[lists.append]
     known = writers >= 0
-    facts.strange += int(np.count_nonzero(~known))
+    if len(strange := np.flatnonzero(~known)):
+        which, element = lists.element(int(strange[0]))
+        facts.found_strange(len(strange), show(thaw(element)), int(lists.key[which]), int(lists.reader[which]))
     facts.were_seen(writers[known])
     has_failed = known & facts.failed[writers]
     for at in np.flatnonzero(has_failed).tolist():

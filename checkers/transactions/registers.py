@@ -152,7 +152,9 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
         summary = f"{facts.who(who)} read {table.value(int(seen[at]))} from {facts.name(of)}, but {facts.who(by)} {why}"
         facts.found(ABORTED_READ if has_failed[at] else INTERMEDIATE_READ, summary, of, who, by)
     is_strange = (writers < 0) & ~table.is_initial[seen]
-    facts.strange += int(np.count_nonzero(is_strange))
+    if len(strange := np.flatnonzero(is_strange)):
+        one, reader = int(seen[strange[0]]), int(number[reads[first[strange[0]]]])
+        facts.found_strange(len(strange), table.value(one), int(table.key_of[one]), reader)
     is_known = np.ones(len(writer), np.bool_)
     is_known[seen[has_failed | is_strange]] = False
     return reads[is_known[version[reads]]]

@@ -138,6 +138,21 @@ def test_elements_that_nobody_appended_prove_nothing() -> None:
     assert ListAppend().check(each([["r", "x", [9, 9]]])).status == "valid"
 
 
+@pytest.mark.parametrize("checker", [ListAppend(is_complete=True), RwRegister(is_complete=True)])
+def test_a_complete_history_has_no_invented_values(checker: ListAppend) -> None:
+    """A write of unknown outcome explains its own value, and no other."""
+    for value, kinds in ((5, []), (6, ["value never written"])):
+        read = ["r", "x", value if checker.write == "w" else [value]]
+        tried = [Tried([[checker.write, "x", 5]], 0, 1, "info", 0), Tried([read], 2, 3, "ok", 1)]
+        assert [anomaly.kind for anomaly in checker.check(history_of(tried)).anomalies] == kinds
+
+
+def test_a_write_cycle_comes_with_the_read_that_shows_it() -> None:
+    """The appends alone would prove nothing."""
+    history = transactions(["append x 1, append y 1", "append x 2, append y 2", "r x 1 2, r y 2 1"])
+    assert [anomaly.witness for anomaly in ListAppend("serializable").check(history).anomalies] == [(*range(6),)]
+
+
 def test_a_cycle_is_told_as_sentences() -> None:
     """The summary says for each step why one transaction came before the next one."""
     (anomaly,) = ListAppend("serializable").check(transactions(["r x, append y 1", "r y, append x 2"])).anomalies

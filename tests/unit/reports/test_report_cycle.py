@@ -34,8 +34,8 @@ def test_a_cycle_has_a_box_for_each_transaction(count: int) -> None:
     assert picture is not None
     assert [box.name for box in picture.boxes] == [f"T{number + 1}" for number in range(count)]
     assert picture.boxes[0].who == "process 0 n1"
-    assert [arrow.label for arrow in picture.arrows] == [f"read {n} before the write of" for n in range(count - 1)]
-    assert picture.back == f"read {count - 1} before the write of"
+    assert [arrow.label for arrow in picture.arrows] == [f"read key {n} before the write of" for n in range(count - 1)]
+    assert picture.back == f"read key {count - 1} before the write of"
     parts = sorted(
         [(box.x, box.x + box.width) for box in picture.boxes]
         + [(arrow.x, arrow.x + arrow.width) for arrow in picture.arrows]
