@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Callable, Container
@@ -60,6 +61,13 @@ def _parse(line: bytes, addresses: Container[str]) -> _Line | str:
     return message if message.dest in addresses else 'a node, a client or a service as "dest"'
 
 
+def _cause(log: str) -> str:
+    """Return the last line of a log that names an error, or else its last line. A backtrace may follow the error."""
+    lines = log.strip().splitlines() or [""]
+    errors = [line for line in lines if re.search(r"Error\b|Exception\b|panic(:|ked)|^fatal error", line)]
+    return (errors or lines)[-1].strip()
+
+
 def find_program(name: str) -> str:
     """Return the path of a program: a file, or else a command on the PATH.
 
@@ -73,7 +81,9 @@ def find_program(name: str) -> str:
         return os.path.abspath(path)
     if found := shutil.which(name):
         return found
-    raise UsageError(f"--bin {name}: no such program", "build it first, and give the path of the file")
+    program, _, arguments = name.partition(" ")
+    hint = f"arguments come last: --bin {program} -- {arguments}" if arguments else "build it first, and give its path"
+    raise UsageError(f"--bin {name}: no such program", hint)
 
 
 class _Node(asyncio.SubprocessProtocol):
@@ -132,7 +142,7 @@ class _Node(asyncio.SubprocessProtocol):
             self._network.send(found.src, found.dest, found.body, self._name, self._lines)
         elif line.strip():
             hint = "print one message on each line of stdout, and everything else on stderr"
-            raise ContractError(malformed(self._name, self._lines, line, found), hint)
+            raise ContractError(malformed(self._name, self._lines, line, found), hint if "JSON" in found else "")
 
     def _echo(self, line: bytes) -> None:
         self._log.write(line + b"\n")
@@ -167,10 +177,11 @@ class _Node(asyncio.SubprocessProtocol):
     def _report_exit(self) -> None:
         if self._is_needed and (code := self._process.get_returncode()) is not None:
             self._log.seek(max(0, self._log.seek(0, os.SEEK_END) - 4096))
-            last = self._log.read().decode(errors="replace").strip().rpartition("\n")[2].strip()
+            cause = _cause(self._log.read().decode(errors="replace"))
             message = f"node {self._name} {how_ended(code)} before the test was over"
-            message += f"; its last line on stderr: {cut(last, SHOWN_CHARS)}" if last else ""
-            self._stop.fail(ContractError(message, f"a node must keep reading stdin; its log is {self._log.name}"))
+            message += f"; it wrote to stderr: {cut(cause, SHOWN_CHARS)}" if cause else ""
+            hint = "" if code else "a node must keep reading stdin; "
+            self._stop.fail(ContractError(message, f"{hint}its log is {self._log.name}"))
 
 
 @asynccontextmanager

@@ -227,13 +227,14 @@ class TxnRwRegister(Workload):
 
     async def perform(self, node: Connection, call: Call) -> Any:
         parts = await node.ask({"type": "txn", "txn": call.value}, self._TXN)
-        if [[*part] for part in parts if part[0] != "r"] != [part for part in call.value if part[0] != "r"]:
-            raise node.malformed('the unchanged writes of the request in "txn"')
-        return parts
+        if [[f, key, None if f == "r" else value] for f, key, value in parts] != call.value:
+            raise node.malformed('all reads and writes of the request in "txn", in their order')
+        # Programs in Go often read a missing key as 0, and no client writes 0.
+        return [(f, key, None if value == 0 else value) for f, key, value in parts]
 
     def checkers(self) -> Sequence[Checker]:
         levels = self._options.consistency_models.replace("strong-serializable", "strict-serializable").split(",")
-        return [checker_for(self.model, consistency=level.strip()) for level in levels]
+        return [checker_for(self.model, consistency=level.strip(), is_complete=True) for level in levels]
 
 
 class TxnListAppend(TxnRwRegister):

@@ -19,7 +19,7 @@ from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.services import services
 from kingslayer.harness.maelstrom.topology import topology
-from kingslayer.harness.maelstrom.workloads import Broadcast, checkers_for
+from kingslayer.harness.maelstrom.workloads import Broadcast, TxnRwRegister, Workload, checkers_for
 from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.stop import Stop
 from kingslayer.harness.store import RunFolder
@@ -100,16 +100,35 @@ def test_faults_hit_only_messages_between_nodes() -> None:
 )
 def test_outcomes_of_replies(reply: Body, outcome: str) -> None:
     """Only a definite error is a failure, and a malformed reply is explained."""
+    assert outcome_of(Broadcast, Call("read"), reply).startswith(outcome)
 
-    async def read() -> Any:
+
+@pytest.mark.parametrize(
+    ("parts", "outcome"),
+    [
+        ([["r", 1, 5]], "('r', 1, 5)"),
+        ([["r", 1, 0]], "('r', 1, None)"),
+        ([], "Indefinite"),
+        ([["r", 2, 5]], "Indefinite"),
+    ],
+)
+def test_a_transaction_must_answer_its_reads(parts: list[Any], outcome: str) -> None:
+    """Otherwise a node that reads nothing would keep every level."""
+    assert outcome in outcome_of(TxnRwRegister, Call("txn", None, [["r", 1, None]]), {"type": "txn_ok", "txn": parts})
+
+
+def outcome_of(workload: type[Workload], call: Call, reply: Body) -> str:
+    """Return the value or the error of an operation that gets this reply."""
+
+    async def perform() -> Any:
         network = Network(options := Options(bin="", seed=1), int, io.BytesIO(), print, Stop())
         network.receivers["n1"] = lambda _: network.send("n1", "c0", reply | {"in_reply_to": 1}, line=7)
         try:
-            return await Broadcast(options).perform(Connection(network, "n1", Complaints(print)), Call("read"))
+            return await workload(options).perform(Connection(network, "n1", Complaints(print)), call)
         except OpError as error:
             return f"{type(error).__name__}: {error}"
 
-    assert str(asyncio.run(read())).startswith(outcome)
+    return str(asyncio.run(perform()))
 
 
 @pytest.mark.parametrize(
@@ -119,7 +138,8 @@ def test_outcomes_of_replies(reply: Body, outcome: str) -> None:
         (r"printf '\377\n'; sleep 99", "expected one JSON object"),
         ("""echo '{"src": "n0", "body": {}}'; sleep 99""", "missing required field `dest`"),
         ("""echo '{"src": "n0", "dest": "n7", "body": {}}'; sleep 99""", 'or a service as "dest"'),
-        ("echo oops >&2; exit 3", "node n0 .* 3 before the test was over; its last line on stderr: oops"),
+        ("echo oops >&2; exit 3", "node n0 .* 3 before the test was over; it wrote to stderr: oops"),
+        (r"printf 'TypeError: oops\n  at main' >&2; exit 1", "it wrote to stderr: TypeError: oops"),
     ],
 )
 def test_a_broken_program_is_explained(tmp_path: Path, script: str, message: str) -> None:
