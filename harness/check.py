@@ -24,7 +24,7 @@ from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
 from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
-from kingslayer.harness.judge import judge
+from kingslayer.harness.judge import judge, ok_needed
 from kingslayer.harness.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.op import GIVES, Op
@@ -65,11 +65,7 @@ def check(
     """
     if not path.exists():
         raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
-    limits: dict[str, Any] = {} if time_limit_s is None else {"time_limit_s": time_limit_s}
-    if consistency and model not in checkers.TRANSACTIONS:
-        raise UsageError("--consistency is for transactions", "add --model list-append or rw-register")
-    if consistency:
-        limits["consistency"] = consistency
+    limits = _limits(model, time_limit_s, consistency)
     if model:
         _known(model, **limits)  # report a wrong name before reading a long file
     folder = RunFolder(path) if path.is_dir() else None
@@ -89,6 +85,7 @@ def check(
         source.history,
         checkers_of(source, model, record, **limits),
         of_run=folder is not None,
+        min_ok=ok_needed(record.config if record else None),
         remarks=source.remarks,
         parse_s=parse_s,
         seed=record.config.seed if record else None,
@@ -106,6 +103,14 @@ def check(
     if folder is None and choices.initial is UNSET:
         summary = _with_hint(summary, source.history, model or source.model)
     return summary, source.history
+
+
+def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[str, Any]:
+    """Return the arguments of a model's checker."""
+    if consistency and model not in checkers.TRANSACTIONS:
+        raise UsageError("--consistency is for transactions", "add --model list-append or rw-register")
+    limits: dict[str, Any] = {} if time_limit_s is None else {"time_limit_s": time_limit_s}
+    return limits | {"consistency": consistency} if consistency else limits
 
 
 def _with_hint(summary: Summary, history: History, model: str) -> Summary:

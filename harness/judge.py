@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 import traceback
 from collections.abc import Callable, Sequence
@@ -11,8 +12,9 @@ from typing import Final
 
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.every_run.server_ends import interference
-from kingslayer.checkers.every_run.stats import Stats
+from kingslayer.checkers.every_run.stats import OK_MIN, Stats
 from kingslayer.checkers.words import seconds
+from kingslayer.config import MAELSTROM, RunConfig
 from kingslayer.errors import HarnessError, describe
 from kingslayer.exceptions import exceptions
 from kingslayer.harness.coverage import coverage
@@ -41,6 +43,7 @@ def judge(
     remarks: Sequence[str] = (),
     interrupted: bool = False,
     of_run: bool = True,
+    min_ok: int = OK_MIN,
     parse_s: float = 0.0,
     seed: int | None = None,
     store: Path | None = None,
@@ -59,6 +62,7 @@ def judge(
         remarks: what a reader of the verdict should know.
         interrupted: a signal has ended the run early.
         of_run: it is the history of a run. Otherwise no number of successful operations is required.
+        min_ok: that number.
         parse_s: how long it took to read the history, in seconds.
         seed, store: of the run.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
@@ -76,7 +80,7 @@ def judge(
     if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
         warn(f"the check took {took_s:.0f} s. {_COMPILE}")
     end = _end(history)
-    shortfall = Stats().shortfall(history) if of_run else ()
+    shortfall = Stats(min_ok=min_ok).shortfall(history) if of_run else ()
     problems = [*dict.fromkeys([*errors, *_failure(end)]), *_problems(history, end), *shortfall]
     counts = history.counts()
     status = "error" if problems and verdict.status != "invalid" else verdict.status
@@ -99,6 +103,13 @@ def judge(
         reasons=(*verdict.reasons, *remarks, *(_early(end) if of_run else ()), *_notes(history, end)),
         interrupted=interrupted,
     )
+
+
+def ok_needed(config: RunConfig | None) -> int:
+    """Return how many operations of a run must succeed. Maelstrom's tutorial has runs with ten requests, or none."""
+    if config is None or config.system != MAELSTROM:
+        return OK_MIN
+    return min(OK_MIN, math.ceil(config.rate * config.time_limit_s / 3))
 
 
 def _check_all(checkers: Sequence[Checker], history: History, warn: Callable[[str], None]) -> list[Verdict]:

@@ -13,6 +13,7 @@ from kingslayer.history import OK, History
 from kingslayer.op import GIVES, Op
 from kingslayer.verdict import OpCounts, Verdict
 
+OK_MIN: Final = 10
 ERRORS_MAX: Final = 10_000
 """So many operations are searched for the most frequent error."""
 
@@ -67,7 +68,7 @@ class Stats:
 
     name = "stats"
 
-    def __init__(self, *, min_ok: int = 10, min_ok_ratio: float = 0.01, often: int = 50) -> None:
+    def __init__(self, *, min_ok: int = OK_MIN, min_ok_ratio: float = 0.01, often: int = 50) -> None:
         self._min_ok = min_ok
         self._min_ok_ratio = min_ok_ratio
         self._often = often

@@ -23,7 +23,7 @@ from kingslayer.generator import Generator, clients, nemesis, sequence, sleep, s
 from kingslayer.generator.base import fork
 from kingslayer.harness import interrupt
 from kingslayer.harness import store as files
-from kingslayer.harness.judge import judge
+from kingslayer.harness.judge import judge, ok_needed
 from kingslayer.harness.maelstrom.client import Client, Complaints, Connection
 from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
@@ -198,7 +198,7 @@ class _Run:
             self._checkers,
             remarks=[*self._complaints.sentences.values()],
             interrupted=self._stop.is_set() and self._stop.error is None,
-            of_run=bool(self._config.rate),  # --rate 0 asks for no operations, so their lack is no error
+            min_ok=ok_needed(self._config),
             seed=self._config.seed,
             store=self._folder.path,
             warn=self._observer.warn,

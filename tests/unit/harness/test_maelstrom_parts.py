@@ -189,6 +189,13 @@ def test_an_echo_must_be_answered() -> None:
     assert [each.kind for checker in checkers for each in checker.check(silence).anomalies] == ["unavailable"]
 
 
+def test_a_run_with_few_requests_can_pass(tmp_path: Path) -> None:
+    """The tutorial has such commands. A later check gives the same verdict."""
+    result = Maelstrom(tmp_path)(*NODE, "echo", workload="echo", nodes=1, time_limit=0.7, rate=4, seed=1)
+    assert result.summary.ops.ok < 10
+    assert check(tmp_path / "latest", "", None, print)[0].verdict == "valid"
+
+
 def test_a_run_without_requests_is_unknown(tmp_path: Path) -> None:
     """Maelstrom's tutorial watches elections with --rate 0. That is neither an error nor a pass."""
     with pytest.raises(Inconclusive, match="UNKNOWN"):
