@@ -114,9 +114,13 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             return f"submitted task {show(name)} ({terms})" if terms else ""
         case "txn", _, [*parts] if 0 < len(parts) <= _LISTED_MAX:
             with suppress(KeyError, TypeError, ValueError):
-                told = words.listed(_PARTS[kind].format(show(key), _end_of(it, show)) for kind, key, it in parts)
+                told = words.listed(_PARTS[kind].format(_key(key, show), _end_of(it, show)) for kind, key, it in parts)
                 return f"{told}, in one transaction"
     return ""
+
+
+def _key(key: Any, show: Show) -> str:
+    return f"key {key}" if type(key) is int else show(key)
 
 
 def _end_of(value: Any, show: Show) -> str:
