@@ -26,8 +26,10 @@ def simulate(words: str, hash_seed: int = 0) -> tuple[float, str]:
 
 def main(processes: int = 100) -> None:
     """Print the figures."""
-    times_s = sorted(simulate(f"--time-limit 30 --rate 200 --seed {seed}")[0] for seed in range(SEEDS))
-    print(f"five nodes, 30 virtual seconds, 200 operations/s: {', '.join(f'{each:.1f}' for each in times_s)} s")
+    for nodes in (1, 5):  # one node shows the cost without Raft's messages
+        words = f"--nodes {nodes} --time-limit 30 --rate 200 --nemesis {'common' if nodes > 1 else 'none'}"
+        times_s = sorted(simulate(f"{words} --seed {seed}")[0] for seed in range(SEEDS))
+        print(f"{words}: {', '.join(f'{each:.1f}' for each in times_s)} s")
     words = "--nodes 3 --nemesis all --time-limit 10 --interval 1 --rate 50 --seed 4"
     digests = {simulate(words, number)[1] for number in range(processes)}
     print(f"different histories of one seed in {processes} processes with different PYTHONHASHSEED: {len(digests)}")
