@@ -69,7 +69,8 @@ def _connect(process: Process, real: Any, database: Any, *args: Any, **options: 
     _require_alive(process)
     if database not in ("", ":memory:") and not options.get("uri"):
         _require_absolute(process, "sqlite3.connect", database)
-    options.setdefault("factory", _Database)
+    if options.get("factory") in (None, sqlite3.Connection):
+        options["factory"] = _Database
     process.handles.add(connection := real(database, *args, **options))
     return connection
 
