@@ -62,7 +62,7 @@ def judge(
         remarks: what a reader of the verdict should know.
         interrupted: a signal has ended the run early.
         of_run: it is the history of a run. Otherwise no number of successful operations is required.
-        min_ok: that number.
+        min_ok: how many operations of a run must succeed.
         parse_s: how long it took to read the history, in seconds.
         seed, store: of the run.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.

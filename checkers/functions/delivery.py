@@ -61,10 +61,10 @@ class Delivery:
 class Succession:
     """Somebody gets the lock or the leadership after its last holder gave it back, or after it expired.
 
-    Detects: "stuck": it should be free, and all workers are refused for `wait_s`, until the end of the run.
+    Detects: "stuck": the lock should be free, but all workers are refused for `wait_s`, until the end of the run.
 
-    Cannot detect: a wait that ends; whether it should be free after a call of unknown outcome, or after a death if
-    nothing expires. The verdict is unknown if nobody gets it again then.
+    Cannot detect: a long wait that ends. A worker may also keep the lock after a call of unknown outcome, or after its
+    death if nothing expires. If nobody gets the lock again in these cases, the verdict is unknown.
 
     Cost: O(n).
 
@@ -106,7 +106,9 @@ def _last_refusals(history: History) -> list[Operation]:
     """Return the refused requests for a task, the lock or the leadership that began after the last success."""
     busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
     refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
-    return [each for each in refused if each.completion and each.completion.observed is not UNSET]  # no errors
+    return [
+        each for each in refused if each.completion and each.completion.observed is not UNSET
+    ]  # an error is no refusal
 
 
 def _asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:

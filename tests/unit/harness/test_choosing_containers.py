@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
@@ -101,6 +104,19 @@ def test_a_list_is_no_name(containers: Containers) -> None:
     """The message has the type that the user gave."""
     with pytest.raises(UsageError, match="this list is neither"):
         containers(["db"])
+
+
+def test_a_helper_leaves_runc_alone() -> None:
+    """Tracing runc is a deadlock only now and then. So this process takes its name, and stays."""
+    script = "printf 'runc:[2:INIT]' > /proc/self/comm; echo; read line"
+    look = "from kingslayer.clusters.agent.machine import Machine\n"
+    look += "machine = Machine(print); machine.foreign = True; print(*machine.family())"
+    with subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as runc:
+        assert runc.stdout is not None
+        runc.stdout.readline()
+        family = {*map(int, subprocess.check_output([sys.executable, "-c", look]).split())}
+    assert os.getpid() in family
+    assert runc.pid not in family
 
 
 def test_only_our_rules_are_removed() -> None:

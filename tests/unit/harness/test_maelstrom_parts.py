@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from kingslayer import workloads
 from kingslayer.errors import AnomalyFound, ContractError, Inconclusive, OpError, UsageError
 from kingslayer.harness.check import check
 from kingslayer.harness.maelstrom import run
@@ -187,6 +188,14 @@ def test_an_echo_must_be_answered() -> None:
     silence = history([Did("echo", None, "hello", "info", None, 0, 5)])
     checkers = checkers_for(Options(bin="node", workload="echo", seed=0))
     assert [each.kind for checker in checkers for each in checker.check(silence).anomalies] == ["unavailable"]
+
+
+def test_runs_of_transactions_report_invented_values() -> None:
+    """Their histories are complete, in Maelstrom's workloads and in ours."""
+    invented = history([Did("txn", None, [["r", 1, None]], "ok", [["r", 1, 7]], 0, 1)])
+    theirs = checkers_for(Options(bin="node", workload="txn-rw-register", seed=0))
+    for checker in (theirs[0], workloads.find("txn-register")({}).checkers()[0]):
+        assert [each.kind for each in checker.check(invented).anomalies] == ["value never written"]
 
 
 def test_a_run_with_few_requests_can_pass(tmp_path: Path) -> None:
