@@ -23,7 +23,7 @@ from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
 ROOT = Path(__file__).parent
-FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/_kernels")
+FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
 CHECKED = os.environ.get("KINGSLAYER_CHECKED_KERNELS") == "1"
 

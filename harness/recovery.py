@@ -16,7 +16,7 @@ import msgspec
 
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.carrier import AgentGone
-from kingslayer.clusters.backends.simulated.scheduler import VirtualTimeLoop
+from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.errors import HarnessError, describe
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.recorder import Recorder
@@ -50,7 +50,7 @@ _WRITE: Final = "head -c 100000 /dev/zero > .write-test && sync .write-test; don
 
 def load() -> float:
     """Return how many tasks the machine has for each of its processors, on average over the last minute."""
-    if isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
+    if isinstance(asyncio.get_running_loop(), SimulatedLoop):
         return 0.0  # virtual time does not feel them, and a seed must replay on any machine
     return os.getloadavg()[0] / (os.cpu_count() or 1)
 

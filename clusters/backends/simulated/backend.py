@@ -7,10 +7,11 @@ import logging
 import shutil
 import signal
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode, Network
@@ -27,13 +28,16 @@ from kingslayer.parts import Probes
 
 _log = logging.getLogger(__name__)
 
+FIRST_PORT: Final = 32768
+
 
 class SimulatedNetwork(Network):
     """Implements tcp.Links."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
         super().__init__()
-        self.loop = loop
+        self.loop, self.random = loop, loop.random
+        self.ports: Iterator[int] = count(FIRST_PORT)
         self.links: defaultdict[tuple[str, str], Link] = defaultdict(lambda: Link(loop.random))
         self.processes: dict[str, Process] = {}
         self._calls: list[Callable[[], None]] = []
@@ -77,8 +81,7 @@ class SimulatedNode(MemoryNode):
         await super().start(argv, env=env, log=log)
         Path(self.folder).mkdir(exist_ok=True)
         process = self._processes[self.ip] = self._new_process()
-        process.modules = modules
-        process.start(program(arguments, env or {}))
+        process.start(program(arguments, env or {}), modules)
         return self.starts
 
     async def signal(self, number: int) -> None:

@@ -7,22 +7,24 @@ import errno
 import time
 from collections.abc import Callable, Coroutine
 from contextvars import Context
-from itertools import count
 from random import Random
 from typing import Any, Final
 
+from kingslayer.clusters._kernels.events import Agenda, Call
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
-from kingslayer.clusters.backends.simulated.process import PROCESS, Call, Process
-from kingslayer.clusters.backends.simulated.scheduler import VirtualTimeLoop
+from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
 STEPS_S: Final = (0.0005, 0.004, 0.008, 0.009, 0.01, 0.01, 0.011, 0.012)
 """Each run draws one of these. Data travel for one or two steps, and a flush takes up to three. What arrives in the
 same step comes together, as it does for a busy server. So a run with long steps has fewer messages, and costs less."""
 
 
-class SimulatedLoop(VirtualTimeLoop):
+class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  # its handles are Calls
     """An event loop with another clock and another network.
+
+    The Agenda has all calls, and works through them inside a callback of asyncio's loop. That one is left with what is
+    real: signals, and the results of threads.
 
     Args:
         seed: of all delays.
@@ -34,14 +36,12 @@ class SimulatedLoop(VirtualTimeLoop):
     """
 
     def __init__(self, seed: object = 0) -> None:
-        super().__init__()
         self.seed = seed
         self.links: tcp.Links | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
-        self._step_s = self.random.choice(STEPS_S)
-        self._ports = count(tcp.FIRST_PORT)
+        Agenda.__init__(self, self.random.choice(STEPS_S), self.random.random)
+        asyncio.SelectorEventLoop.__init__(self)
         self._zero_s = time.monotonic() - self.time()
-        self._nobody = Context()
         self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
 
     def run_forever(self) -> None:
@@ -51,19 +51,14 @@ class SimulatedLoop(VirtualTimeLoop):
     def stop(self) -> None:
         if (process := PROCESS.get()) is not None:
             process.refuse("loop.stop()")
+        self.end_work()
         super().stop()
 
-    def soon_after(self, time_s: float, steps: int = 2) -> float:
-        """Return one of the next steps after a time, most often the first."""
-        return (int(time_s / self._step_s + 0.5) + 1 + int(self.random.random() ** 4 * steps)) * self._step_s
+    def wake(self) -> None:
+        asyncio.SelectorEventLoop.call_soon(self, self.work, context=Context())
 
-    def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
-        """Call something that belongs to no process, such as the arrival of data."""
-        self.add_at(when, Call(callback, args, self._nobody, when))
-
-    def in_process(self, process: Process | None, callback: Callable[..., Any], *args: Any) -> None:
-        """Call something in a process; None is the harness."""
-        self.add(Call(callback, args, self._nobody if process is None else process.context, None))
+    def failed(self, call: Call, error: BaseException) -> None:
+        self.call_exception_handler({"message": f"Exception in callback {call.callback}", "exception": error})
 
     def create_task(self, work: Coroutine[Any, Any, Any], **options: Any) -> asyncio.Task[Any]:  # type: ignore[override]
         task = super().create_task(work, **options)
@@ -85,10 +80,6 @@ class SimulatedLoop(VirtualTimeLoop):
         process = PROCESS.get()
         assert process is not None, "only simulated processes serve"
         return tcp.listen(process, port, factory)
-
-    def next_port(self) -> int:
-        """Return a port for the client's end of a new connection."""
-        return next(self._ports)
 
     def run_in_executor(self, executor: Any, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
         """Do work of a process after some time, without a thread."""

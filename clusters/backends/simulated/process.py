@@ -7,9 +7,9 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from contextvars import Context, ContextVar
+from contextvars import ContextVar
 from datetime import datetime
 from os import close  # the real one, also while calls.py replaces it
 from random import Random
@@ -17,11 +17,12 @@ from types import FrameType
 from typing import Any, Final, NoReturn, Protocol
 from weakref import WeakSet
 
+from kingslayer.clusters._kernels.events import OWNER, Agenda, Call, Gate
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import Storage
 
-PROCESS: Final[ContextVar[Process | None]] = ContextVar("simulated process", default=None)
+PROCESS: Final[ContextVar[Process | None]] = OWNER
 """The process whose code runs now; None outside of all simulated processes."""
 
 _REAL_CLOCKS: Final = (datetime.now, datetime.utcnow, time.time, time.time_ns, time.monotonic, time.monotonic_ns)
@@ -58,40 +59,11 @@ class Machine(Protocol):
         """Take a sentence about a call that cannot be simulated."""
 
 
-class Loop(Protocol):
-    """What processes need of the event loop; see loop.SimulatedLoop."""
-
-    def time(self) -> float: ...
-    def add(self, call: Call) -> None: ...
-    def add_first(self, calls: Sequence[Call]) -> None: ...
-    def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None: ...
-
-
 class SimulationError(RuntimeError):
     """A simulated program did something that cannot be simulated."""
 
 
-class Call:
-    """A call that the event loop makes: at the time `at_s`, or at once if that is None. It is its own handle."""
-
-    __slots__ = ("args", "at_s", "callback", "context", "is_cancelled")
-
-    def __init__(self, callback: Callable[..., Any], args: Sequence[Any], context: Context, at_s: float | None) -> None:
-        self.callback, self.args = callback, args
-        self.context, self.at_s = context, at_s
-        self.is_cancelled = False
-
-    def cancel(self) -> None:
-        self.is_cancelled = True
-
-    def cancelled(self) -> bool:
-        return self.is_cancelled
-
-    def when(self) -> float | None:
-        return self.at_s
-
-
-class Process:
+class Process(Gate):
     """A process.
 
     Args:
@@ -100,8 +72,6 @@ class Process:
         seed: of its random choices.
 
     Attributes:
-        context: in which its code runs.
-        modules: of a user's program, whose calls are also watched for mistakes. None for a program of kingslayer.
         is_in_thread: the code that runs now stands for another thread.
         opened: its connections, and the files that it writes.
         handles: its other files and its databases. They may hold locks, and close themselves if it drops them.
@@ -111,27 +81,30 @@ class Process:
         random: for what the program gets from the operating system as random.
     """
 
-    def __init__(self, loop: Loop, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
+    def __init__(self, loop: Agenda, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
+        super().__init__(loop)
         self.ip, self.clock, self.storage = machine.ip, clock, storage
-        self.context = Context()
-        self.context.run(PROCESS.set, self)
-        self.is_alive = True
         self.is_in_thread = False
-        self.modules: OwnModules | None = None
+        self._modules: OwnModules | None = None
         self.handles: WeakSet[Opened] = WeakSet()
         self.opened: dict[Opened, None] = {}  # in their order, so that a run replays exactly
         self.listening: dict[int, Any] = {}
         self.handlers: dict[int, Callable[[], object]] = {}
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
         self._loop, self._machine = loop, machine
-        self._stops = self._busy_calls = 0
+        self._busy_calls = 0
         self._busy_s = 0.0
-        self._waiting: list[Call] = []
         self._printed = ""
         self.tasks: dict[asyncio.Task[Any], None] = {}
 
-    def start(self, program: Coroutine[Any, Any, int | None]) -> None:
-        """Run a program. It returns its exit code; None is 0."""
+    def start(self, program: Coroutine[Any, Any, int | None], modules: OwnModules | None) -> None:
+        """Run a program.
+
+        Args:
+            program: returns its exit code; None is 0.
+            modules: of a user's program, whose calls are also watched for mistakes. None for a program of kingslayer.
+        """
+        self._modules, self.is_watched = modules, modules is not None
         asyncio.get_running_loop().create_task(self._main(program), context=self.context.copy())
 
     async def _main(self, program: Coroutine[Any, Any, int | None]) -> None:
@@ -145,22 +118,16 @@ class Process:
         if self.is_alive:
             self._machine.ended(code)
 
-    def run(self, call: Call) -> None:
-        """Make a call now, later or never. The tasks of a dead process may end, but nobody notices."""
-        if self._stops and self.is_alive:
-            self._waiting.append(call)
-        elif self.is_alive or call.at_s is None:
-            try:
-                if self.modules:
-                    with self.modules:
-                        self._watch(call)
-                else:
-                    call.context.run(call.callback, *call.args)
-            except SystemExit as error:
-                if self.is_alive:
-                    self._machine.ended(error.code if isinstance(error.code, int) else FAILED)
-            except (Exception, asyncio.CancelledError):
-                self.log(traceback.format_exc())
+    def failed(self, error: BaseException) -> None:
+        if not isinstance(error, SystemExit):
+            self.log("".join(traceback.format_exception(error)))
+        elif self.is_alive:
+            self._machine.ended(error.code if isinstance(error.code, int) else FAILED)
+
+    def watch(self, call: Call) -> None:
+        assert self._modules is not None
+        with self._modules:
+            self._watch(call)
 
     def _watch(self, call: Call) -> None:
         """Make a call, and refuse what calls.py cannot see."""
@@ -180,7 +147,7 @@ class Process:
         before = sys.getprofile()
         sys.setprofile(look)
         try:
-            call.context.run(call.callback, *call.args)
+            call.make()
         finally:
             sys.setprofile(before)
 
@@ -220,18 +187,8 @@ class Process:
         """Let the program handle a signal. Return False if it does not."""
         handler = self.handlers.get(number)
         if handler is not None:
-            self._loop.add(Call(handler, (), self.context, None))
+            self._loop.in_process(self, handler)
         return handler is not None
-
-    def stop(self) -> None:
-        """Make no more calls. Each `stop` needs its own `resume`."""
-        self._stops += 1
-
-    def resume(self) -> None:
-        """Go on. The calls that have waited come before all others, so that data stay in order."""
-        self._stops -= 1
-        waiting, self._waiting = self._waiting, []
-        self._loop.add_first(waiting)
 
     def end(self) -> None:
         """End at once, as with SIGKILL."""

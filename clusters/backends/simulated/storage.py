@@ -7,15 +7,9 @@ import stat
 from fcntl import F_GETFL, fcntl
 from os import ftruncate, pwrite  # the real ones, also while calls.py replaces them
 from os import open as open_file
-from typing import NamedTuple
 
-
-class _Before(NamedTuple):
-    """What a write replaced: the bytes at a place, and the length of the file."""
-
-    at: int
-    data: bytes
-    size: int
+_Before = tuple[int, bytes, int]
+"""What a write replaced: a place, the bytes there, and the length of the file."""
 
 
 class Storage:
@@ -59,7 +53,7 @@ class Storage:
                 os.close(self._unflushed.pop(flushed)[0])
             self._unflushed[name] = open_file(f"/proc/self/fd/{descriptor}", os.O_RDWR), []
         own, writes = self._unflushed[name]
-        writes.append(_Before(at, os.pread(own, found.st_size if count is None else count, at), found.st_size))
+        writes.append((at, os.pread(own, found.st_size if count is None else count, at), found.st_size))
 
     def flush(self, descriptor: int) -> None:
         """Make the content of a file durable."""
@@ -75,7 +69,7 @@ class Storage:
     def lose_unflushed(self) -> None:
         """Give each file the content that it had at its last flush."""
         for own, writes in self._unflushed.values():
-            for before in reversed(writes):
-                pwrite(own, before.data, before.at)
-                ftruncate(own, before.size)
+            for at, data, size in reversed(writes):
+                pwrite(own, data, at)
+                ftruncate(own, size)
         self.flush_all()

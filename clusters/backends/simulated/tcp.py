@@ -5,31 +5,18 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 from types import SimpleNamespace
 from typing import Any, Final, Protocol
 
+from kingslayer.clusters._kernels.events import Agenda, Pipe
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
-from kingslayer.clusters.backends.simulated.process import PROCESS, Call, Process
+from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
 BUFFER_BYTES_MAX: Final = 1 << 16
 """A program is asked to pause when more than this has not arrived yet."""
-FIRST_PORT: Final = 32768
-
-
-class Loop(Protocol):
-    """What connections need of the event loop; see loop.SimulatedLoop."""
-
-    random: Random
-
-    def time(self) -> float: ...
-    def soon_after(self, time_s: float) -> float: ...
-    def next_port(self) -> int: ...
-    def call_soon(self, callback: Callable[..., Any], *args: Any) -> object: ...
-    def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None: ...
-    def in_process(self, process: Process | None, callback: Callable[..., Any], *args: Any) -> None: ...
 
 
 class Links(Protocol):
@@ -37,51 +24,23 @@ class Links(Protocol):
 
     links: defaultdict[tuple[str, str], Link]
     processes: dict[str, Process]
+    ports: Iterator[int]  # for the clients' ends of connections
+    random: Random
 
     def when_changed(self, call: Callable[[], None]) -> None:
         """Call something once, as soon as a link or a machine has changed."""
 
 
-class Pipe:
-    """One direction of a connection."""
+def _pipe(loop: Agenda, links: Links, source: str, target: str) -> Pipe:
+    link = links.links[source, target]
 
-    def __init__(self, loop: Loop, links: Links, source: str, target: str) -> None:
-        self._loop, self._links, self._link = loop, links, links.links[source, target]
-        self._latest_s = 0.0
-        self._held: deque[Callable[[], None]] = deque()
-
-    @property
-    def is_open(self) -> bool:
-        return not self._link.is_cut
-
-    def send(self, arrive: Callable[[], None], size: int = 0) -> None:
-        """Let something of `size` bytes arrive at the other end, after all that was sent before."""
-        loop = self._loop
-        at_s = loop.soon_after(self._link.tcp_arrival_s(loop.time(), size) if self._link.effects else loop.time())
-        if at_s > self._latest_s:
-            self._latest_s = at_s
-        loop.outside(self._latest_s, self._arrive, arrive)
-
-    def _arrive(self, arrive: Callable[[], None]) -> None:
-        if self._held:
-            self._held.append(arrive)
-        elif not self._link.is_cut:
-            arrive()
+    def when_open(send_again: Callable[[], None]) -> None:
+        if link.is_cut:
+            links.when_changed(partial(when_open, send_again))
         else:
-            self._held.append(arrive)
-            self._links.when_changed(self._look)
+            loop.outside(loop.time() + links.random.uniform(0, AGAIN_S), send_again)
 
-    def _look(self) -> None:
-        if not self.is_open:
-            self._links.when_changed(self._look)
-            return
-        self._loop.outside(self._loop.time() + self._loop.random.uniform(0, AGAIN_S), self._send_again)
-
-    def _send_again(self) -> None:
-        while self._held and self.is_open:
-            self._held.popleft()()
-        if self._held:
-            self._links.when_changed(self._look)
+    return Pipe(loop, link, when_open)
 
 
 class End(asyncio.Transport):
@@ -95,7 +54,7 @@ class End(asyncio.Transport):
     """
 
     def __init__(
-        self, loop: Loop, process: Process | None, own: tuple[str, int], other: tuple[str, int], out: Pipe
+        self, loop: Agenda, process: Process | None, own: tuple[str, int], other: tuple[str, int], out: Pipe
     ) -> None:
         super().__init__({"sockname": own, "peername": other, "socket": _Socket(self)})
         self._loop, self._process, self.out = loop, process, out
@@ -119,16 +78,16 @@ class End(asyncio.Transport):
         if self._is_closing or not data:
             return
         self._sent += len(data)
-        self.out.send(partial(self.peer.receive, bytes(data)), len(data))
+        self.out.send(self.peer.receive, bytes(data), len(data))
         if self.silence_s and not self._is_checked:
             self._is_checked = True
             self._loop.outside(self._loop.time() + self.silence_s, self._check_arrival, self._sent)
-        if self.get_write_buffer_size() > BUFFER_BYTES_MAX and not self._asked_to_pause:
+        if self._sent - self._arrived > BUFFER_BYTES_MAX and not self._asked_to_pause:
             self._asked_to_pause = True
             self._protocol.pause_writing()
 
     def write_eof(self) -> None:
-        self.out.send(self.peer.receive_end)
+        self.out.send(self.peer.receive_end, None)
 
     def can_write_eof(self) -> bool:
         return True
@@ -136,13 +95,13 @@ class End(asyncio.Transport):
     def close(self) -> None:
         if not self._is_closing:
             self._is_closing = True
-            self.out.send(self.peer.receive_end)
+            self.out.send(self.peer.receive_end, None)
             self._loop.call_soon(self.lose, None)
 
     def abort(self) -> None:
         if not self._is_lost:
             self._is_closing = True
-            self.out.send(partial(self.peer.lose, ConnectionResetError("Connection reset by peer")))
+            self.out.send(self.peer.lose, ConnectionResetError("Connection reset by peer"))
             self._loop.call_soon(self.lose, None)
 
     def is_closing(self) -> bool:
@@ -176,14 +135,14 @@ class End(asyncio.Transport):
     def receive(self, data: bytes) -> None:
         """Take data that have arrived."""
         self.peer.confirm(len(data))
-        if self._is_lost or self._is_closing:
-            self.out.send(partial(self.peer.lose, ConnectionResetError("Connection reset by peer")))
+        if self._is_closing:
+            self.out.send(self.peer.lose, ConnectionResetError("Connection reset by peer"))
         elif self._process is None:
-            self._do(self._read, data)
+            self._loop.in_process(None, self._read, data)
         else:
-            self._process.run(Call(self._read, (data,), self._process.context, None))
+            self._process.call(self._read, data)
 
-    def receive_end(self) -> None:
+    def receive_end(self, _: None) -> None:
         """The other end sends nothing more."""
         self._do(self._read, b"")
 
@@ -278,7 +237,7 @@ def listen(process: Process, port: int, factory: Callable[[], Any]) -> Server:
     return Server(process, port)
 
 
-async def connect(loop: Loop, links: Links, factory: Callable[[], Any], ip: str, port: int) -> tuple[End, Any]:
+async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: str, port: int) -> tuple[End, Any]:
     """Open a connection from the process that runs now, or from the harness.
 
     Raises:
@@ -292,14 +251,14 @@ async def connect(loop: Loop, links: Links, factory: Callable[[], Any], ip: str,
         changed = asyncio.Event()
         links.when_changed(changed.set)
         await changed.wait()
-        await asyncio.sleep(loop.random.uniform(0, AGAIN_S))
+        await asyncio.sleep(links.random.uniform(0, AGAIN_S))
     server = links.processes.get(ip)
     accept = None if server is None else server.listening.get(port)
     if server is None or accept is None or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
-    here, there = (own, loop.next_port()), (ip, port)
-    client_end = End(loop, process, here, there, Pipe(loop, links, own, ip))
-    server_end = End(loop, server, there, here, Pipe(loop, links, ip, own))
+    here, there = (own, next(links.ports)), (ip, port)
+    client_end = End(loop, process, here, there, _pipe(loop, links, own, ip))
+    server_end = End(loop, server, there, here, _pipe(loop, links, ip, own))
     client_end.peer, server_end.peer = server_end, client_end
     loop.in_process(server, lambda: server_end.begin(accept()))
     protocol = factory()

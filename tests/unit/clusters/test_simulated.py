@@ -33,6 +33,15 @@ async def simulated(arguments, environment):
     async with await asyncio.start_server(answer, "192.0.2.1", 80) as server:
         await server.serve_forever()
 """
+UNCOMPILED = """
+import sys
+from kingslayer.plain_kernel import plain
+
+sys.modules["kingslayer.clusters._kernels.events"] = plain("kingslayer.clusters._kernels.events")
+from kingslayer.harness.cli.main import main
+
+main()
+"""
 KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
 
 
@@ -268,13 +277,13 @@ def test_a_bad_link_delays_a_connection_and_loses_none_of_its_data(tmp_path: Pat
 
 
 def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
-    """Also where Python hashes texts in another way."""
+    """Also where Python hashes texts in another way, and where the event loop is not compiled."""
     digests = set()
-    for number in "12":
+    for number, command in (("1", [KINGSLAYER]), ("2", [sys.executable, "-P", "-c", UNCOMPILED])):
         words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
         short = "--time-limit 10 --interval 1 --rate 50"
         environment = os.environ | {"PYTHONHASHSEED": number}
-        argv = [KINGSLAYER, *words.split(), *short.split(), "--store", str(tmp_path / number)]
+        argv = [*command, *words.split(), *short.split(), "--store", str(tmp_path / number)]
         subprocess.run(argv, env=environment, capture_output=True, check=True)
         history = (tmp_path / number / "latest" / "history.jsonl").read_bytes()
         digests.add(hashlib.sha256(history).hexdigest())

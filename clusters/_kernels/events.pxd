@@ -1,0 +1,36 @@
+cimport cython
+
+@cython.final
+cdef class Call:
+    cdef readonly object callback, context, at_s
+    cdef readonly tuple args
+    cdef bint is_cancelled
+
+    cpdef make(self)
+
+cdef class Agenda:
+    cdef double now_s, _step_s
+    cdef object calls, _draw, nobody
+    cdef dict _timers
+    cdef list _times
+    cdef bint _is_awake, _must_stop
+
+    cdef Call add(self, Call call)
+    cpdef double soon_after(self, double time_s, double steps=*) except? -1
+    cdef _take_timers(self)
+    cdef _round(self)
+
+cdef class Gate:
+    cdef readonly object context
+    cdef public bint is_alive, is_watched
+    cdef Agenda _agenda
+    cdef int _stops
+    cdef list _waiting
+
+    cdef run(self, Call call)
+
+@cython.final
+cdef class Pipe:
+    cdef Agenda _agenda
+    cdef object _link, _when_open, _held
+    cdef double _latest_s

@@ -1,0 +1,241 @@
+"""The order of all events in a simulation: which call comes next, which process may make it, and when data arrive.
+
+backends/simulated/ builds its event loop, its processes and its connections on these classes. The types are declared in
+events.pxd.
+"""
+
+from __future__ import annotations
+
+from asyncio import CancelledError
+from collections import deque
+from collections.abc import Callable
+from contextvars import Context, ContextVar, copy_context
+from heapq import heappop, heappush
+from typing import Any
+
+OWNER: ContextVar[Any] = ContextVar("simulated process", default=None)
+"""The Gate of the process whose code runs now; None outside of all simulated processes."""
+
+ROUNDS = 100
+"""`Agenda.work` returns after so many rounds, so that the event loop can look for signals."""
+
+
+class Call:
+    """A call that is due at the time `at_s`, or at once if that is None. It is its own handle, as asyncio needs one."""
+
+    def __init__(self, callback: Callable[..., Any], args: Any, context: Context, at_s: Any) -> None:
+        self.callback, self.args = callback, args
+        self.context, self.at_s = context, at_s
+        self.is_cancelled = False
+
+    def make(self) -> Any:
+        """Make the call, in its context."""
+        return self.context.run(self.callback, *self.args)
+
+    def cancel(self) -> None:
+        self.is_cancelled = True
+
+    def cancelled(self) -> bool:
+        return self.is_cancelled
+
+    def when(self) -> Any:
+        return self.at_s
+
+
+class Agenda:
+    """Calls in virtual time, which passes only while no call is due. Calls for the same time come in their order.
+
+    Args:
+        step_s: delays end at multiples of this.
+        draw: returns a random number from 0 to 1.
+    """
+
+    def __init__(self, step_s: float, draw: Callable[[], float]) -> None:
+        self.now_s, self._step_s, self._draw = 1000.0, step_s, draw
+        self.calls: deque[Call] = deque()
+        self._timers: dict[float, list[Call]] = {}
+        self._times: list[float] = []  # those of the timers, as a heap
+        self.nobody = Context()
+        self._is_awake = self._must_stop = False
+
+    def wake(self) -> None:
+        """Let somebody call `work` soon."""
+        raise NotImplementedError
+
+    def failed(self, call: Call, error: BaseException) -> None:
+        """Take the error of a call that belongs to no process."""
+        raise NotImplementedError
+
+    def time(self) -> float:
+        return self.now_s
+
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
+        return self.add(Call(callback, args, copy_context() if context is None else context, None))
+
+    def call_at(self, when: Any, callback: Any, *args: Any, context: Any = None) -> Any:
+        return self.add(Call(callback, args, copy_context() if context is None else context, when))
+
+    def call_later(self, delay: Any, callback: Any, *args: Any, context: Any = None) -> Any:
+        return self.add(Call(callback, args, copy_context() if context is None else context, self.now_s + delay))
+
+    def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
+        """Call something that belongs to no process, at a time."""
+        self.add(Call(callback, args, self.nobody, when))
+
+    def in_process(self, process: Gate | None, callback: Callable[..., Any], *args: Any) -> None:
+        """Call something in a process, in the next round. None is the harness."""
+        self.add(Call(callback, args, self.nobody if process is None else process.context, None))
+
+    def soon_after(self, time_s: float, steps: float = 2) -> float:
+        """Return one of the next steps after a time, most often the first."""
+        drawn: float = self._draw()
+        return (int(time_s / self._step_s + 0.5) + 1 + int(drawn**4 * steps)) * self._step_s
+
+    def work(self) -> None:
+        """Make the calls of up to ROUNDS rounds."""
+        try:
+            for _ in range(ROUNDS):
+                if self._must_stop or not (self.calls or self._timers):
+                    break
+                self._take_timers()
+                self._round()
+        finally:
+            self._must_stop = False
+            self._is_awake = bool(self.calls or self._timers)
+            if self._is_awake:
+                self.wake()
+
+    def end_work(self) -> None:
+        """Let `work` return after this round."""
+        self._must_stop = True
+
+    def add(self, call: Call) -> Call:
+        """Put a call into its place, and return it."""
+        if call.at_s is None:
+            self.calls.append(call)
+        elif (others := self._timers.get(call.at_s)) is not None:
+            others.append(call)
+        else:
+            self._timers[call.at_s] = [call]
+            heappush(self._times, call.at_s)
+        if not self._is_awake:
+            self._is_awake = True
+            self.wake()
+        return call
+
+    def _take_timers(self) -> Any:
+        """Add the timers that are due to the next round. If it would be empty, let time pass."""
+        call: Call
+        while self._times and (not self.calls or self._times[0] <= self.now_s):
+            when = heappop(self._times)
+            for call in self._timers.pop(when):
+                if not call.is_cancelled:
+                    self.calls.append(call)
+            if self.calls and when > self.now_s:
+                self.now_s = when
+
+    def _round(self) -> Any:
+        for _ in range(len(self.calls)):
+            call: Call = self.calls.popleft()
+            if call.is_cancelled:
+                continue
+            gate: Gate | None = call.context.get(OWNER)
+            if gate is not None:
+                gate.run(call)
+                continue
+            try:
+                call.make()
+            except (Exception, CancelledError) as error:
+                self.failed(call, error)
+
+
+class Gate:
+    """Makes the calls of one process: now, after its pause, or never.
+
+    Attributes:
+        context: in which its code runs.
+        is_alive: if not, its timers are dropped. Its tasks may still end, but nobody notices.
+        is_watched: `watch` makes its calls.
+    """
+
+    def __init__(self, agenda: Agenda) -> None:
+        self.context = Context()
+        self.context.run(OWNER.set, self)
+        self.is_alive, self.is_watched = True, False
+        self._agenda = agenda
+        self._stops = 0
+        self._waiting: list[Call] = []
+
+    def watch(self, call: Call) -> None:
+        """Make a call, and look for mistakes of the program."""
+        raise NotImplementedError
+
+    def failed(self, error: BaseException) -> None:
+        """Take the error of a call."""
+        raise NotImplementedError
+
+    def call(self, callback: Callable[..., Any], *args: Any) -> None:
+        """Call something in the process, at once if it runs."""
+        self.run(Call(callback, args, self.context, None))
+
+    def stop(self) -> None:
+        """Make no more calls. Each `stop` needs its own `resume`."""
+        self._stops += 1
+
+    def resume(self) -> None:
+        """Go on. The calls that have waited come before all others, so that data stay in order."""
+        self._stops -= 1
+        self._agenda.calls.extendleft(reversed(self._waiting))
+        self._waiting = []
+
+    def run(self, call: Call) -> Any:
+        """Make a call that is due."""
+        if self._stops and self.is_alive:
+            self._waiting.append(call)
+        elif self.is_alive or call.at_s is None:
+            try:
+                self.watch(call) if self.is_watched else call.make()
+            except (Exception, CancelledError, SystemExit) as error:
+                self.failed(error)
+
+
+class Pipe:
+    """One direction of a connection. What is sent arrives in order and once, and waits while the link is cut.
+
+    Args:
+        agenda: of the simulation.
+        link: see backends/simulated/packets.py.
+        when_open: takes a function, and calls it some time after the link was opened again.
+    """
+
+    def __init__(self, agenda: Agenda, link: Any, when_open: Callable[[Callable[[], None]], None]) -> None:
+        self._agenda, self._link, self._when_open = agenda, link, when_open
+        self._latest_s = 0.0
+        self._held: deque[tuple[Callable[[Any], None], Any]] = deque()
+
+    @property
+    def is_open(self) -> bool:
+        return not self._link.is_cut
+
+    def send(self, receive: Callable[[Any], None], what: Any, size: int = 0) -> None:
+        """Let something of `size` bytes arrive at the other end, which calls `receive(what)`."""
+        agenda: Agenda = self._agenda
+        at_s: float = self._link.tcp_arrival_s(agenda.now_s, size) if self._link.effects else agenda.now_s
+        self._latest_s = max(self._latest_s, agenda.soon_after(at_s))
+        agenda.add(Call(self._arrive, (receive, what), agenda.nobody, self._latest_s))
+
+    def _arrive(self, receive: Callable[[Any], None], what: Any) -> None:
+        if self._held:
+            self._held.append((receive, what))
+        elif self._link.is_cut:
+            self._held.append((receive, what))
+            self._when_open(self._send_again)
+        else:
+            receive(what)
+
+    def _send_again(self) -> None:
+        while self._held and self.is_open:
+            receive, what = self._held.popleft()
+            receive(what)
+        if self._held:
+            self._when_open(self._send_again)
