@@ -13,6 +13,7 @@ class TailKept(Log):
 
     def replace(self, entries: Sequence[Entry]) -> None:
         self._entries[entries[0].index - 1 : entries[-1].index] = entries
+        self.last = self.base + len(self._entries)
 
 
 class AppendTruncates(Log):

@@ -32,7 +32,7 @@ class SnapshotWithoutMembers(Members):
         super().__init__(me, first, saved)
 
     def install(self, snapshot: Snapshot) -> None:
-        self._known = [(snapshot.index, self._first)]
+        self._know([(snapshot.index, self._first)])
 
 
 class TwoChangesAtOnce(Members):
@@ -48,4 +48,4 @@ class NotRolledBack(Members):
     def replace(self, entries: Sequence[Entry]) -> None:
         before = dict(self._known)
         super().replace(entries)
-        self._known = sorted((before | dict(self._known)).items(), key=lambda known: known[0])
+        self._know(sorted((before | dict(self._known)).items(), key=lambda known: known[0]))

@@ -95,14 +95,14 @@ class Raft:
 
     def step(self, source: int, message: Message) -> None:
         """Handle a message from another node."""
-        if isinstance(message, VoteRequest):
+        if type(message) is VoteRequest:
             self._on_vote_request(source, message)
             return
         if message.term > self.term and not (isinstance(message, VoteReply) and message.is_granted):
             self.follow(message.term, None)
-        if isinstance(message, VoteReply):
+        if type(message) is VoteReply:
             self._on_vote(source, message)
-        elif isinstance(message, Append | Install):
+        elif type(message) is Append or type(message) is Install:
             self._on_leader(source, message)
         elif message.term == self.term:
             if isinstance(message, AppendReply):

@@ -13,17 +13,16 @@ class Log:
     Args:
         entries: what was on the disk.
         base, base_term: the index and the term of the entry before the first one.
+
+    Attributes:
+        last: the index of the last entry; `base` if there is none.
     """
 
     def __init__(self, entries: Iterable[Entry] = (), base: int = 0, base_term: int = 0) -> None:
         self._entries = list(entries)
         self.base = base
         self._base_term = base_term
-
-    @property
-    def last(self) -> int:
-        """The index of the last entry; 0 if there is none."""
-        return self.base + len(self._entries)
+        self.last = base + len(self._entries)
 
     def term(self, index: int) -> int | None:
         """Return the term of an entry; 0 for index 0, and None if the entry was dropped or does not exist."""
@@ -54,6 +53,7 @@ class Log:
     def add(self, entry: Entry) -> None:
         """Add an entry of this node as the leader."""
         self._entries.append(entry)
+        self.last += 1
 
     def merge(self, entries: Sequence[Entry]) -> Sequence[Entry]:
         """Take over the leader's entries, whose predecessor matches; return those that are new (§3.5).
@@ -69,6 +69,7 @@ class Log:
     def replace(self, entries: Sequence[Entry]) -> None:
         """Remove everything from the first of these entries on, and add them."""
         self._entries[entries[0].index - self.base - 1 :] = entries
+        self.last = self.base + len(self._entries)
 
     def drop(self, index: int) -> None:
         """Drop the entries up to this one, which are committed."""
@@ -80,7 +81,7 @@ class Log:
     def restart(self, base: int, base_term: int) -> None:
         """Drop everything, and go on after this entry."""
         self._entries = []
-        self.base, self._base_term = base, base_term
+        self.base, self._base_term, self.last = base, base_term, base
 
     def last_before(self, index: int, term: int) -> int:
         """Return the last index up to `index` whose entry has at most this term; at least `base`.

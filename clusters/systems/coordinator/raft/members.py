@@ -98,21 +98,26 @@ class Members:
         me: this node.
         first: the configuration before the first entry. It has no members if this node joins a cluster that runs.
         saved: what was on the node's disk.
+
+    Attributes:
+        now: the newest configuration.
+        others: its members without this node.
     """
 
     def __init__(self, me: int, first: Configuration, saved: Saved) -> None:
         self._me = me
         self._address = first.members[me].address if me in first.members else None
-        self._known = [(0, first)]
+        self._know([(0, first)])
         if saved.snapshot is not None:
             self.install(saved.snapshot)
         if saved.entries:
             self.replace(saved.entries)
 
-    @property
-    def now(self) -> Configuration:
-        """The newest configuration."""
-        return self._known[-1][1]
+    def _know(self, known: list[tuple[int, Configuration]]) -> None:
+        """Replace all configurations. Each comes with the index of its entry."""
+        self._known = known
+        self.now = known[-1][1]
+        self.others = [member for member in self.now.members if member != self._me]
 
     @property
     def renewed(self) -> Configuration:
@@ -121,11 +126,6 @@ class Members:
         if own is None or self._address is None:
             return self.now
         return replace(self.now, members={**self.now.members, self._me: own._replace(address=self._address)})
-
-    @property
-    def others(self) -> list[int]:
-        """All members but this node."""
-        return [member for member in self.now.members if member != self._me]
 
     def has_vote(self, member: int) -> bool:
         """Say whether a member's vote counts, as far as this node knows. It may be behind, so all members vote."""
@@ -157,14 +157,17 @@ class Members:
     def replace(self, entries: Sequence[Entry]) -> None:
         """Take over new entries of the log. They replace all entries from the first of them on."""
         self.roll_back(entries[0].index)
-        self._known += [(entry.index, found) for entry in entries if (found := decode(entry.data)) is not None]
+        for entry in entries:
+            if (found := decode(entry.data)) is not None:
+                self._know([*self._known, (entry.index, found)])
 
     def roll_back(self, index: int) -> None:
         """Return to the configuration before this entry, which is not in the log any more (§4.1)."""
-        self._known = [known for known in self._known if known[0] < index]
+        if self._known[-1][0] >= index:
+            self._know([known for known in self._known if known[0] < index])
 
     def install(self, snapshot: Snapshot) -> None:
         """Take over the configuration of a snapshot."""
         found = decode(snapshot.configuration)
         assert found is not None
-        self._known = [(snapshot.index, found)]
+        self._know([(snapshot.index, found)])

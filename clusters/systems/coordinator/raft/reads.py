@@ -58,6 +58,8 @@ class Reads:
         Args:
             answered: the newest round that a majority has answered.
         """
-        done = [one for one in self._rounds if one.number <= answered]
-        self._rounds = self._rounds[len(done) :]
-        return [(read, one.index) for one in done for read in one.reads]
+        found = []
+        while self._rounds and self._rounds[0].number <= answered:
+            _, index, reads = self._rounds.pop(0)
+            found += [(read, index) for read in reads]
+        return found

@@ -44,10 +44,12 @@ class Progress:
 
     def accepted(self, index: int) -> None:
         """Note that the node has stored everything up to `index`."""
-        self.match = max(self.match, index)
+        if index > self.match:
+            self.match = index
         if self.is_probing and index >= self.next - 1:  # an answer to a heartbeat can tell less than that
             self.is_probing = self.is_waiting = False
-        self.next = max(self.next, self.match + 1)
+        if self.next <= self.match:
+            self.next = self.match + 1
 
     def refused(self, refused: int, last_possible: int) -> None:
         """Go back after the entry before `next` did not match (§3.5).
@@ -98,6 +100,8 @@ class Replication:
         self._configuration = configuration
         for member in configuration.members:
             self.nodes.setdefault(member, Progress(self._log.last + 1))
+        self._counted = self.counted()
+        self._majority = len(configuration.voters) // 2 + 1
 
     def heartbeat(self, member: int, commit: int) -> Append:
         """Tell a follower what is committed. The message refers to an entry that the follower has for certain."""
@@ -113,7 +117,7 @@ class Replication:
         """
         node = self.nodes[member]
         if node.next > self._log.last or not node.can_send:
-            return self.heartbeat(member, commit) if node.told < min(commit, node.match) else None
+            return self.heartbeat(member, commit) if node.told < commit and node.told < node.match else None
         if node.next <= self._log.base and snapshot is not None:
             node.sends_snapshot(snapshot.index)
             return Install(self._term, *snapshot)
@@ -135,7 +139,8 @@ class Replication:
         if node is None:
             return  # it was removed before this term
         node.was_heard = True
-        node.round = max(node.round, reply.round)
+        if reply.round > node.round:
+            node.round = reply.round
         if reply.refused:
             node.refused(reply.refused, self._log.last_before(reply.index, reply.index_term))
         else:
@@ -162,15 +167,15 @@ class Replication:
 
     def stored_by_majority(self) -> int:
         """Return the last index that a majority has stored."""
-        return self._reached_by_majority([node.match for node in self.counted()])
+        return self._reached_by_majority([node.match for node in self._counted])
 
     def answered_by_majority(self) -> int:
         """Return the newest round of heartbeats that a majority has answered (§6.4)."""
-        return self._reached_by_majority([node.round for node in self.counted()])
+        return self._reached_by_majority([node.round for node in self._counted])
 
     def heard_from_majority(self) -> bool:
         """Say whether a majority answered since the last call (§6.2)."""
-        heard = sum(node.was_heard for node in self.counted())
+        heard = sum(node.was_heard for node in self._counted)
         for node in self.nodes.values():
             node.was_heard = False
         return heard >= self._majority
@@ -179,9 +184,6 @@ class Replication:
         """Return the nodes that count for a majority. A leader that has removed itself does not (§4.2.2)."""
         return [self.nodes[member] for member in self._configuration.voters]
 
-    @property
-    def _majority(self) -> int:
-        return len(self._configuration.voters) // 2 + 1
-
     def _reached_by_majority(self, numbers: list[int]) -> int:
-        return sorted(numbers)[len(numbers) - self._majority]
+        numbers.sort()
+        return numbers[-self._majority]
