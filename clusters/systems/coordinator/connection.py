@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
@@ -33,6 +34,7 @@ class RefusedError(Definite):
         self.answer = answer
 
 
+@lru_cache(maxsize=1024)
 def path_of(key: str) -> str:
     """Return the path of a key."""
     return f"/keys/{quote(key, safe='')}"

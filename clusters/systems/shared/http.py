@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from kingslayer.errors import Definite, Indefinite
@@ -141,21 +142,27 @@ class HttpConnection:
 
 
 async def _read_reply(reader: asyncio.StreamReader, where: str, bytes_max: int) -> Reply:
-    head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
-    status, _, reason = head[0].partition(" ")[2].partition(" ")
-    headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
-    if headers.get("transfer-encoding") == "chunked":
-        body = bytearray()
-        while size := int(await reader.readuntil(b"\r\n"), 16):
-            _require_bounded(len(body) + size, where, bytes_max)
-            body += (await reader.readexactly(size + 2))[:-2]
-        while await reader.readuntil(b"\r\n") != b"\r\n":
-            pass  # read the trailers, too: the rest of a reply would be taken for the next one
-    else:
-        size = int(headers.get("content-length", "0"))
+    status, reason, size, last = _head(await reader.readuntil(b"\r\n\r\n"))
+    if size is not None:
         _require_bounded(size, where, bytes_max)
-        body = bytearray(await reader.readexactly(size))
-    return Reply(int(status), reason, bytes(body), headers.get("connection", "").lower() == "close")
+        return Reply(status, reason, await reader.readexactly(size), last)
+    body = bytearray()
+    while size := int(await reader.readuntil(b"\r\n"), 16):
+        _require_bounded(len(body) + size, where, bytes_max)
+        body += (await reader.readexactly(size + 2))[:-2]
+    while await reader.readuntil(b"\r\n") != b"\r\n":
+        pass  # read the trailers, too: the rest of a reply would be taken for the next one
+    return Reply(status, reason, bytes(body), last)
+
+
+@lru_cache(maxsize=64)  # servers send the same head again and again
+def _head(data: bytes) -> tuple[int, str, int | None, bool]:
+    """Return the fields of a Reply, with the body's size in place of the body: None if it comes in chunks."""
+    first, *lines = data.decode("latin-1").split("\r\n")
+    status, _, reason = first.partition(" ")[2].partition(" ")
+    headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+    size = None if headers.get("transfer-encoding") == "chunked" else int(headers.get("content-length", "0"))
+    return int(status), reason, size, headers.get("connection", "").lower() == "close"
 
 
 def _require_bounded(size: int, where: str, bytes_max: int) -> None:

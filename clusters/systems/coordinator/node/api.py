@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Hashable, Mapping
+from functools import lru_cache
 from math import isfinite
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
@@ -73,12 +74,17 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
         raise BadRequestError(f"{method} takes its fields in the body, and not after a question mark")
     if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
         raise BadRequestError(f"POST /{kind} takes no name")
-    fields = _query(query) if method == "GET" else body if isinstance(body, Mapping) else _object(body)
+    fields = _query(query) if method == "GET" else _object(body) if isinstance(body, bytes) else body
     check_fields(fields, route.fields)
     try:
-        return route.carry_out(replica, client, unquote(name, errors="strict"), fields)
+        return route.carry_out(replica, client, _unquoted(name), fields)
     except UnicodeDecodeError:
         raise BadRequestError("the path is no UTF-8") from None
+
+
+@lru_cache(maxsize=256)
+def _unquoted(name: str) -> str:
+    return unquote(name, errors="strict")
 
 
 def _query(text: str) -> dict[str, str]:
@@ -113,7 +119,7 @@ def _require_json(value: Any, level: int = 0) -> None:
         value.encode()
     elif isinstance(value, float) and not isfinite(value):
         raise ValueError(f"{value} is no number of JSON")
-    elif isinstance(value, dict | list):
+    elif isinstance(value, (dict, list)):
         for one in value:
             _require_json(one, level + 1)
         for one in value.values() if isinstance(value, dict) else ():

@@ -6,6 +6,7 @@ import asyncio
 import hmac
 import re
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
@@ -39,6 +40,16 @@ class Request(NamedTuple):
     is_last: bool
 
 
+class _Head(NamedTuple):
+    """What comes before the body of a request. `length` is the body's in bytes; None if the client does not tell it."""
+
+    method: str
+    target: str
+    authorization: str
+    length: int | None
+    is_last: bool
+
+
 def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request | None:
     """Take the next request from what a client has sent; return None if it is not complete yet.
 
@@ -54,25 +65,23 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request 
         if len(received) >= HEAD_BYTES_MAX:
             raise BadRequestError(f"the head of the request has more than {HEAD_BYTES_MAX} bytes", TOO_LARGE)
         return None
-    first, headers = _head(received[:end])
-    if not admits(headers.get("authorization", "")):
+    head = _head(bytes(received[:end]))
+    if not admits(head.authorization):
         raise BadRequestError("send the cluster's secret, as `Authorization: Bearer SECRET`", UNAUTHORIZED)
-    length = headers.get("content-length", "0")
-    if "transfer-encoding" in headers or not (length.isascii() and length.isdigit()):
+    if head.length is None:
         raise BadRequestError("send the length of the body as Content-Length", LENGTH_REQUIRED)
-    if len(length) > 9 or int(length) > BODY_BYTES_MAX:
+    if head.length > BODY_BYTES_MAX:
         raise BadRequestError(f"the body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
     begin = end + len(_HEAD_END)
-    if len(received) < begin + int(length):
+    if len(received) < begin + head.length:
         return None
-    body = bytes(received[begin : begin + int(length)])
-    del received[: begin + int(length)]
-    method, target, version = first.groups()
-    return Request(method, target, body, version == "0" or headers.get("connection", "").lower() == "close")
+    body = bytes(received[begin : begin + head.length])
+    del received[: begin + head.length]
+    return Request(head.method, head.target, body, head.is_last)
 
 
-def _head(data: bytearray) -> tuple[re.Match[str], dict[str, str]]:
-    """Return the first line of a request, and its headers by their names in small letters."""
+@lru_cache(maxsize=256)  # clients send the same head again and again
+def _head(data: bytes) -> _Head:
     try:
         first, *lines = data.decode().split("\r\n")
     except UnicodeDecodeError:
@@ -85,7 +94,23 @@ def _head(data: bytearray) -> tuple[re.Match[str], dict[str, str]]:
         headers[name.lower()] = value.strip()
     if begin is None:
         raise BadRequestError("this is no HTTP/1.1 request")
-    return begin, headers
+    method, target, version = begin.groups()
+    is_last = version == "0" or headers.get("connection", "").lower() == "close"
+    return _Head(method, target, headers.get("authorization", ""), _length(headers), is_last)
+
+
+def _length(headers: dict[str, str]) -> int | None:
+    length = headers.get("content-length", "0")
+    if "transfer-encoding" in headers or not (length.isascii() and length.isdigit()):
+        return None
+    return int(length) if len(length) < 10 else BODY_BYTES_MAX + 1
+
+
+@lru_cache(maxsize=256)
+def _reply_head(status: int, length: int, is_last: bool) -> bytes:
+    head = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n"
+    head += "Connection: close\r\n" if is_last else ""
+    return f"{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n".encode()
 
 
 class Server:
@@ -189,7 +214,7 @@ class Connection(asyncio.Protocol):
 
     def _go_on(self) -> None:
         """Begin the requests that have arrived, until one has to wait."""
-        while not (self._is_busy or self._is_full or self._is_over):
+        while self._received and not (self._is_busy or self._is_full or self._is_over):
             try:
                 request = take_request(self._received, self._server.admits)
             except BadRequestError as error:
@@ -225,10 +250,7 @@ class Connection(asyncio.Protocol):
 
     def _reply(self, result: Outcome) -> None:
         body = result.body.encode() + b"\n"
-        head = f"HTTP/1.1 {result.status} {HTTPStatus(result.status).phrase}\r\n"
-        head += "Connection: close\r\n" if self._is_last else ""
-        head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
-        self._transport.write(head.encode() + body)
+        self._transport.write(_reply_head(result.status, len(body), self._is_last) + body)
         if self._is_last:
             self._is_over = True
             self._received.clear()

@@ -50,9 +50,9 @@ def check_fields(fields: Fields, known: str) -> None:
     Raises:
         BadRequestError: there is another one.
     """
-    if wrong := sorted(fields.keys() - set(known.split())):
+    if fields and (wrong := fields.keys() - known.split()):
         has = f"it can have {known.replace(' ', ', ')}" if known else "it has no fields"
-        raise BadRequestError(f"this request has no field {json.dumps(wrong[0])}: {has}")
+        raise BadRequestError(f"this request has no field {json.dumps(min(wrong))}: {has}")
 
 
 def canonical(value: Any) -> str:
