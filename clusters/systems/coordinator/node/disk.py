@@ -90,10 +90,11 @@ class Disk:
         Raises:
             OSError: they may not be. The node must end: what it believes to have stored may be wrong from now on.
         """
-        last = max((place for place, write in enumerate(batch) if write.snapshot is not None), default=None)
-        if last is not None:
-            self._begin_anew(batch[last])
-            batch = batch[last + 1 :]
+        for last in reversed(range(len(batch))):
+            if batch[last].snapshot is not None:
+                self._begin_anew(batch[last])
+                batch = batch[last + 1 :]
+                break
         if batch:
             self._append(_records(batch, self._end))
 
@@ -127,7 +128,7 @@ class Disk:
         os.fdatasync(file)
 
     def _put(self, data: bytes | bytearray, offset: int) -> None:
-        written = 0
+        written = os.pwrite(self._file, data, offset)
         while written < len(data):
             written += os.pwrite(self._file, memoryview(data)[written:], offset + written)
 

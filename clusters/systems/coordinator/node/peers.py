@@ -108,7 +108,7 @@ class _Sender(asyncio.Protocol):
         transport = self._transport
         if self._pieces or transport.is_closing() or transport.get_write_buffer_size() > WAITING_BYTES_MAX:
             return False
-        if isinstance(what, Install):
+        if type(what) is Install:
             self._pieces = pieces(what)
             self._send_pieces()
         else:
@@ -145,11 +145,7 @@ class _Link:
         self._address = address
         self._hello = identity.hello(node)
         self._complain = complain
-        self._connected: _Sender | None = None
-
-    def send(self, what: PeerMessage) -> bool:
-        """Send a message; return False if that is not possible now."""
-        return self._connected is not None and self._connected.send(what)
+        self.connected: _Sender | None = None
 
     def _sender(self) -> _Sender:
         return _Sender(lambda reason: self._complain(f"node {self._node} refused this node: {reason}"))
@@ -163,11 +159,11 @@ class _Link:
             connection = transport.get_extra_info("socket")
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
             transport.write(self._hello)
-            self._connected = sender
+            self.connected = sender
             await sender.lost.wait()
         except OSError:
             pass  # it is down, or cannot be reached
-        self._connected = None
+        self.connected = None
 
 
 class Peers:
@@ -191,9 +187,9 @@ class Peers:
 
     def send(self, target: int, what: PeerMessage) -> bool:
         """Send a message, once at most. Return False if it was certainly not sent."""
-        is_large = bool(what.entries) if isinstance(what, Append) else type(what) in (Forward, Install)
+        is_large = bool(what.entries) if type(what) is Append else type(what) in (Forward, Install)
         link = self._links.get((target, is_large))
-        return link is not None and link.send(what)
+        return link is not None and link.connected is not None and link.connected.send(what)
 
     def configure(self, members: Mapping[int, Member]) -> None:
         """Keep connections to these members from now on."""
@@ -253,9 +249,8 @@ class Receiver(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._buffer += data
         try:
-            if self._source is None and not self._greet():
-                return
-            self._read_frames()
+            if self._source is not None or self._greet():
+                self._read_frames()
         except MalformedError as error:
             assert self._transport is not None
             self._complain(f"refused a node at {self._transport.get_extra_info('peername')[0]}: {error}")
@@ -274,7 +269,8 @@ class Receiver(asyncio.Protocol):
 
     def _read_frames(self) -> None:
         assert self._source is not None
-        self._meet(*self._source)
+        source, address = self._source
+        self._meet(source, address)
         buffer, head = self._buffer, LENGTH.size
         while len(buffer) >= head:
             (length,) = LENGTH.unpack_from(buffer)
@@ -282,14 +278,11 @@ class Receiver(asyncio.Protocol):
                 raise MalformedError("it sent something that is no message")
             if len(buffer) < head + length:
                 break
-            self._take(self._source[0], message(bytes(buffer[head : head + length])))
+            what = message(bytes(buffer[head : head + length]))
             del buffer[: head + length]  # a bytearray moves no data for this
-
-    def _take(self, source: int, what: PeerMessage | Piece) -> None:
-        """Pass a message on. The pieces of a snapshot are lost with the connection, and Raft sends it again."""
-        if isinstance(what, Piece):
-            self._pieces.append(what.data)
-            return
-        if isinstance(what, Install):
-            what, self._pieces = what._replace(data=b"".join([*self._pieces, what.data])), []
-        self._receive(source, what)
+            if type(what) is Piece:
+                self._pieces.append(what.data)  # they are lost with the connection, and Raft sends the snapshot again
+                continue
+            if type(what) is Install:
+                what, self._pieces = what._replace(data=b"".join([*self._pieces, what.data])), []
+            self._receive(source, what)

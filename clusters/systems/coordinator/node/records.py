@@ -11,6 +11,7 @@ from zlib import crc32
 
 HEADER: Final = struct.Struct("<IIqqq")
 NUMBERS: Final = struct.Struct("<qqq")
+_START: Final = struct.Struct("<II")
 
 ENTRY: Final = 1
 """An entry of the log: its term, its index, its data. It replaces all entries from this index on."""
@@ -36,8 +37,8 @@ class Record(NamedTuple):
 
 def encode(kind: int, first: int, second: int, data: bytes = b"", *, place: int = 0) -> bytes:
     """Return a record's bytes. On the disk it is valid only at this place: a block may be written to a wrong one."""
-    numbers = NUMBERS.pack(kind, first, second)
-    return struct.pack("<II", len(data), crc32(data, crc32(numbers, place))) + numbers + data + bytes(-len(data) % 8)
+    checked = NUMBERS.pack(kind, first, second) + data
+    return _START.pack(len(data), crc32(checked, place)) + checked + b"\0" * (-len(data) % 8)
 
 
 def decode(buffer: bytes, offset: int, *, place: int = 0) -> tuple[Record, int] | None:

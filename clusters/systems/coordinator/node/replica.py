@@ -29,6 +29,7 @@ from kingslayer.clusters.systems.coordinator.raft.messages import Entry, Message
 
 PATIENCE_TICKS: Final = 250
 ENTRIES_MAX: Final = 20_000
+_JSON: Final = json.JSONDecoder()
 
 
 @dataclass(slots=True)
@@ -140,7 +141,7 @@ class Replica:
 
     def receive(self, source: int, message: Message | RequestMessage) -> None:
         """Handle a message from another node."""
-        self.health.heard(source, message.load if isinstance(message, Greeting) else None)
+        self.health.heard(source, message.load if type(message) is Greeting else None)
         if self.state.members.now.had(source):
             self._now.append((source, Farewell(source)))
         if isinstance(message, Message):
@@ -232,7 +233,7 @@ class Replica:
             changes = self._install(effects.snapshot)
         for entry in effects.committed:
             self._apply(entry)
-        if changes is not None:
+        if effects.committed and changes is not None:
             changes = [*changes, *self.state.keys.take_new()]
         if self.raft.commit - self.raft.log.base > self._entries_max:
             self.raft.compact(self.state.dump(), self._entries_max // 2)
@@ -271,7 +272,7 @@ class Replica:
             results = self.state.configure(configuration)
             self._answers += self._writes.outlived(entry.term)
         else:
-            time, index, digest, *requests = json.loads(entry.data.decode())
+            time, index, digest, *requests = _JSON.raw_decode(entry.data.decode())[0]
             self._compare(index, digest, entry.term)
             results = self.state.apply(time, requests)
         for number, result in results:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, final
 
 from kingslayer.clusters.systems.coordinator.node.messages import (
     Farewell,
@@ -30,6 +31,7 @@ from kingslayer.clusters.systems.coordinator.raft.messages import (
 PeerMessage = Message | RequestMessage
 
 
+@final
 class Piece(NamedTuple):
     """A part of a snapshot. The last part comes in the Install that follows on the same connection."""
 
@@ -48,8 +50,12 @@ _KINDS: Final[tuple[type[PeerMessage | Piece], ...]] = (
     Greeting, Farewell, Piece,
 )  # fmt: skip
 _WITH_DATA: Final = (Append, Forward, Install, Piece)
-_NUMBERS: Final = [struct.Struct(f"<B{len(kind._fields) - (kind in _WITH_DATA)}q") for kind in _KINDS]
-_NUMBER_OF: Final = {kind: number for number, kind in enumerate(_KINDS)}
+_FIELDS: Final = {kind: f"{len(kind._fields) - (kind in _WITH_DATA)}q" for kind in _KINDS}
+_READERS: Final = [(kind, struct.Struct(f"<x{_FIELDS[kind]}"), kind in _WITH_DATA) for kind in _KINDS]
+_WRITERS: Final = {
+    kind: (struct.Struct(f"<IB{_FIELDS[kind]}").pack, numbers.size, number, has_data)
+    for number, (kind, numbers, has_data) in enumerate(_READERS)
+}
 
 
 class MalformedError(Exception):
@@ -58,12 +64,12 @@ class MalformedError(Exception):
 
 def frame(message: PeerMessage | Piece) -> bytes:
     """Return a message with its length before it."""
-    kind = _NUMBER_OF[type(message)]
-    numbers = _NUMBERS[kind]
-    if not isinstance(message, _WITH_DATA):
-        return LENGTH.pack(numbers.size) + numbers.pack(kind, *message)
-    data = _encoded(message.entries) if isinstance(message, Append) else message.data
-    return LENGTH.pack(numbers.size + len(data)) + numbers.pack(kind, *message[:-1]) + data
+    pack, size, kind, has_data = _WRITERS[type(message)]
+    if not has_data:
+        return pack(size, kind, *message)
+    last: Any = message[-1]
+    data: bytes = _encoded(last) if type(message) is Append else last
+    return pack(size + len(data), kind, *message[:-1]) + data
 
 
 def pieces(snapshot: Install) -> Iterator[bytes]:
@@ -81,27 +87,32 @@ def message(body: bytes) -> PeerMessage | Piece:
         MalformedError: it is none.
     """
     try:
-        kind = _KINDS[body[0]]
-        numbers = _NUMBERS[body[0]]
+        kind, numbers, has_data = _READERS[body[0]]
         fields = numbers.unpack_from(body)
     except (IndexError, struct.error):
         raise MalformedError("it sent something that is no message") from None
-    if min(fields) < 0:
-        raise MalformedError("it sent a message with a negative number")
+    for field in fields:
+        if field < 0:
+            raise MalformedError("it sent a message with a negative number")
     if kind is Append:
-        fields += (_entries(body, numbers.size, first=fields[3] + 1),)
-    elif kind in _WITH_DATA:
+        fields += (_entries(body, numbers.size, first=fields[2] + 1) if len(body) > numbers.size else (),)
+    elif has_data:
         fields += (body[numbers.size :],)
-    return kind(*fields[1:])
+    return tuple.__new__(kind, fields)  # twice as fast as kind(*fields)
 
 
 def _encoded(entries: Sequence[Entry]) -> bytes:
-    data = bytearray()
+    records, size = [], 0
     for entry in entries:
-        data += encode(ENTRY, *entry)
-        if len(data) > ENTRIES_BYTES_MAX:
+        records.append(record := _record(entry))
+        if (size := size + len(record)) > ENTRIES_BYTES_MAX:
             break
-    return bytes(data)
+    return b"".join(records)
+
+
+@lru_cache(maxsize=1)  # a leader sends its newest entry to each follower
+def _record(entry: Entry) -> bytes:
+    return encode(ENTRY, *entry)
 
 
 def _entries(data: bytes, offset: int, first: int) -> tuple[Entry, ...]:
