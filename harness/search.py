@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import multiprocessing
 import os
 import signal
@@ -109,6 +110,7 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
 
 def _work(configs: Sequence[RunConfig], results: Connection) -> None:
     """Do runs for as long as somebody reads their results."""
+    gc.freeze()  # modules live as long as the process, so the collector need never visit them
     os.setpgrp()  # Ctrl-C is for the parent
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with suppress(BrokenPipeError, KeyboardInterrupt):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -81,8 +82,11 @@ def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any
     SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; or a class of
     your own, such as my_module:MySystem.
     """
+    gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness import search, session
 
+    gc.freeze()
+    gc.enable()
     chosen, console = config(system, flags), output.Console(as_json=as_json)
     result = session.run(chosen, store, console) if seeds is None else search.search(chosen, seeds, store, console)
     if result is None:
