@@ -132,7 +132,7 @@ class Agenda:
                 if not call.is_cancelled:
                     self.calls.append(call)
             if self.calls and when > self.now_s:
-                self.now_s = when
+                self.now_s = float(when)
 
     def _round(self) -> Any:
         for _ in range(len(self.calls)):

@@ -116,8 +116,9 @@ class Members:
     def _know(self, known: list[tuple[int, Configuration]]) -> None:
         """Replace all configurations. Each comes with the index of its entry."""
         self._known = known
-        self.now = known[-1][1]
-        self.others = [member for member in self.now.members if member != self._me]
+        if known:  # a deliberate bug can roll all of them back, and add them again
+            self.now = known[-1][1]
+            self.others = [member for member in self.now.members if member != self._me]
 
     @property
     def renewed(self) -> Configuration:
