@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType
-from typing import Final
+from typing import Any, Final
 
 _LIBRARIES: Final = ("site-packages", "dist-packages")
 
 
 class OwnModules:
     """Inside a `with` block, `sys.modules` has one process's copies of the modules beside its program.
+
+    The process also has its own loggers and handlers. With those of pytest, `logging.basicConfig` would do nothing.
 
     Args:
         program: the file or folder of the program's top-level module.
@@ -23,6 +26,7 @@ class OwnModules:
         self._names: set[str] = set()
         self._shared_count = 0
         self._aside: dict[str, ModuleType] = {}
+        self._logging: tuple[Any, ...] = (logging.WARNING, [], [], {}, logging.NOTSET)
 
     def __enter__(self) -> None:
         sys.path.insert(0, str(self._program.parent))
@@ -41,6 +45,15 @@ class OwnModules:
         self._shared_count = len(modules)
         modules.update(self._aside)
         self._aside = taken
+        self._swap_logging()
+
+    def _swap_logging(self) -> None:
+        root, manager = logging.root, logging.root.manager
+        taken = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
+        root.setLevel(self._logging[0])  # it clears what the loggers remember about levels
+        _, root.handlers, root.filters, manager.loggerDict, manager.disable = self._logging
+        root.setLevel(root.level)  # the same for the other loggers
+        self._logging = taken
 
     def _is_own(self, name: str, module: ModuleType) -> bool:
         if name in ("__main__", "kingslayer") or name in sys.stdlib_module_names:
