@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -97,6 +98,17 @@ class Cluster:
             await asyncio.gather(*(self._try_answers(name) for name in self.names))
         if "disk" in self.parts:
             await asyncio.gather(*(node.run(["sync", "-f", node.folder]) for node in self.nodes.values()))
+
+    async def check_programs(self) -> None:
+        """Check that no simulated program has made a call that is refused.
+
+        Raises:
+            ContractError: one has.
+        """
+        for node in self.nodes.values():
+            with suppress(TimeoutError, ClusterError):
+                async with asyncio.timeout(0):
+                    await node.lost()
 
     async def down(self) -> None:
         """Stop the system and remove the machines."""

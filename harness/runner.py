@@ -138,6 +138,7 @@ class Run:
         except (ClusterError, ContractError):
             await fetch_logs(self.cluster, folder, None, self.observer.warn)
             self.observer.warn(f"the boot failed; the logs of the nodes are in {folder.path / files.NODES}")
+            await self.cluster.check_programs()
             raise
         recorder = Recorder(folder.path / files.HISTORY)
         record = self._about(folder, recorder)

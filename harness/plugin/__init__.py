@@ -186,6 +186,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **given: Any) -> Any:
     """Simulate a cluster, or skip the test: it needs a real one."""
+    __tracebackhide__ = True
     if backend != "memory":
         pytest.skip(NEEDED)
     from kingslayer.harness.plugin.options import run_config

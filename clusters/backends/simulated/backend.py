@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import shutil
 import signal
 from collections import defaultdict
@@ -25,8 +24,6 @@ from kingslayer.clusters.backends.simulated.storage import Storage
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.nodes import Node, ServerEnd
 from kingslayer.parts import Probes
-
-_log = logging.getLogger(__name__)
 
 FIRST_PORT: Final = 32768
 
@@ -78,7 +75,7 @@ class SimulatedNode(MemoryNode):
 
     async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
         program, arguments, modules = program_of(argv)
-        await super().start(argv, env=env, log=log)
+        await super().start(argv[: len(argv) - len(arguments)], env=env, log=log)
         Path(self.folder).mkdir(exist_ok=True)
         process = self._processes[self.ip] = self._new_process()
         process.start(program(arguments, env or {}), modules)
@@ -112,6 +109,10 @@ class SimulatedNode(MemoryNode):
         hint = "docs/how-to-simulate.md says what to use in its place"
         raise ContractError(await asyncio.shield(self._misuse), hint)
 
+    def log(self, line: str) -> None:
+        """See process.Machine. The history may quote the line, so it loses the folder, which differs in each run."""
+        super().log(line.replace(self.folder, self.name))
+
     def ended(self, code: int) -> None:
         """See process.Machine. An end because of a refused call is no crash of the system."""
         if not self._misuse.done():
@@ -119,10 +120,9 @@ class SimulatedNode(MemoryNode):
         self._become("dead")
 
     def misused(self, what: str) -> None:
-        """See process.Machine. It is also logged, because during the boot nobody waits for `lost`."""
+        """See process.Machine."""
         if not self._misuse.done():
             self._misuse.set_result(f"{self.name}: {what}")
-            self._loop.in_process(None, _log.warning, self._misuse.result())
 
     def _become(self, state: str) -> None:
         if self._process and state == "dead":
@@ -154,7 +154,7 @@ class SimulatedBackend(MemoryBackend):
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
-            hint = 'in pytest, leave out --cluster-backend=memory and call run_workload(backend="memory")'
+            hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="memory") simulate'
             raise UsageError("simulated programs need a run of their own", hint)
         self._files = self._files or ActiveRun(self._run_id)
         loop.links = self._network = SimulatedNetwork(loop)

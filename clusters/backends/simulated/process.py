@@ -21,6 +21,7 @@ from kingslayer.clusters._kernels.events import OWNER, Agenda, Call, Gate
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.errors import place_of_frame
 
 PROCESS: Final[ContextVar[Process | None]] = OWNER
 """The process whose code runs now; None outside of all simulated processes."""
@@ -142,7 +143,7 @@ class Process(Gate):
 
         def look(frame: FrameType, event: str, function: Any) -> None:
             if event == "c_call" and function in _REAL:
-                self.refuse(f"{function.__qualname__}() at {frame.f_code.co_filename}:{frame.f_lineno}, the real one")
+                self.refuse(f"{function.__qualname__}()")
 
         before = sys.getprofile()
         sys.setprofile(look)
@@ -153,7 +154,8 @@ class Process(Gate):
 
     def refuse(self, call: str) -> NoReturn:
         """End the run because of a call that would leave the simulation, even if the program catches the error."""
-        what = f"{_CALLED} {call}"
+        place = place_of_frame(sys._getframe())  # noqa: SLF001 (it is documented)
+        what = f"{_CALLED} {call}" + (f" at {place.filename}:{place.lineno}" if place else "")
         self._machine.misused(what)
         raise SimulationError(what)
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -149,7 +151,7 @@ def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "named"),
     [
-        ("time.sleep(1)", "time.sleep"),
+        ("time.sleep(1)", r"time.sleep\(1\) at .*n2.py:4"),
         ("subprocess.run(['true'])", "subprocess.Popen"),
         ("with socket.socket() as real: real.connect(('127.0.0.1', 1))", "socket.connect"),
         ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4"),
@@ -217,6 +219,28 @@ def test_globals_die_with_their_process(as_module: bool, tmp_path: Path, monkeyp
 
     assert on_nodes(tmp_path, work).splitlines().count(b"[1]") == 2
     assert "its_state" not in sys.modules
+
+
+def test_each_process_configures_its_own_logging(tmp_path: Path) -> None:
+    """Neither the handlers of pytest nor those of an earlier start get its lines."""
+    before = logging.root.level, [*logging.root.handlers]
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        for start in "12":
+            configure = f"import logging; logging.basicConfig(level='INFO', format='{start} %(message)s')"
+            add = "log = logging.getLogger('app'); log.addHandler(logging.StreamHandler())"
+            assert await does(nodes[1], configure, add, "await asyncio.sleep(0.1)", "log.info('a')") == [
+                "a",
+                f"{start} a",
+            ]
+
+    on_nodes(tmp_path, work)
+    assert (logging.root.level, logging.root.handlers) == before
+
+
+def test_a_log_does_not_name_the_folder_of_the_run(tmp_path: Path) -> None:
+    """A history that quotes the log is the same in each run."""
+    assert on_nodes(tmp_path, lambda nodes: does(nodes[1], "print(path)")) == ["n2/data"]
 
 
 def test_a_killed_process_holds_no_lock(tmp_path: Path) -> None:
@@ -324,3 +348,13 @@ def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (4, "")
     assert "seed 1 was valid when it was repeated" in found.stderr
+
+
+def test_a_refused_call_is_the_error_of_a_failed_boot(tmp_path: Path) -> None:
+    """The System only knows that its nodes do not serve."""
+    shutil.copy(Path(__file__).parents[3] / "examples/kv_system.py", tmp_path)
+    (tmp_path / "kv_server.py").write_text("import time\nasync def simulated(*_): time.sleep(1)")
+    words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
+    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert found.returncode == 4
+    assert "error: n1: a simulated program called time.sleep(1)" in found.stderr
