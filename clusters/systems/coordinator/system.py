@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Mapping, Sequence
+from random import getrandbits
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -94,7 +94,7 @@ class Coordinator(MemberSystem):
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. The name of the cluster keeps nodes of an earlier run out."""
         self.nodes = nodes
-        self._cluster = secrets.token_hex(8)
+        self._cluster = f"{getrandbits(64):016x}"  # a simulation seeds this generator, so its logs repeat
         members = ",".join(f"{node.ip}:{PEER_PORT}" for node in nodes)
         self.commands = {
             node.name: self._command(node, node=number, members=members) for number, node in enumerate(nodes, 1)

@@ -310,7 +310,8 @@ def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
         argv = [*command, *words.split(), *short.split(), "--store", str(tmp_path / number)]
         subprocess.run(argv, env=environment, capture_output=True, check=True)
         history = (tmp_path / number / "latest" / "history.jsonl").read_bytes()
-        digests.add(hashlib.sha256(history).hexdigest())
+        log = (tmp_path / number / "latest" / "nodes/n1/server.log").read_bytes()  # errors in a history quote it
+        digests.add(hashlib.sha256(history + log).hexdigest())
     assert len(digests) == 1
 
 
