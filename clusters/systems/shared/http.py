@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from kingslayer.errors import Definite, Indefinite
 
 REPLY_BYTES_MAX: Final = 1 << 20
+HEAD_BYTES_MAX: Final = 1 << 16
 OPEN_TIMEOUT_S: Final = 0.5
 DOWNLOAD_BYTES_MAX: Final = 1 << 30
 DOWNLOAD_TIMEOUT_S: Final = 10.0
+
+_Head = tuple[int, str, int | None, bool]
+"""The fields of a Reply, with the body's size in place of the body: None if it comes in chunks."""
 
 
 class Reply(NamedTuple):
@@ -49,14 +53,14 @@ async def get(address: str, port: int, path: str, *, timeout_s: float, headers: 
     """
     where = f"{address}:{port}{path}"
     async with asyncio.timeout(timeout_s):
-        reader, writer = await asyncio.open_connection(address, port)
+        _, client = await asyncio.get_running_loop().create_connection(_Client, address, port)
         try:
-            writer.write(f"GET {path} HTTP/1.1\r\nHost: {address}:{port}\r\n{headers}\r\n".encode())
-            reply = await _read_reply(reader, where, REPLY_BYTES_MAX)
-        except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError) as error:
-            raise OSError(f"{where}: the HTTP reply is cut off or malformed: {error}") from error
+            request = f"GET {path} HTTP/1.1\r\nHost: {address}:{port}\r\n{headers}\r\n"
+            reply = await client.ask(request.encode(), REPLY_BYTES_MAX)
+        except _BadReplyError as error:
+            raise OSError(f"{where}: {error}") from error
         finally:
-            writer.close()
+            client.transport.close()
     if reply.status != 200:
         raise OSError(f"{where}: {reply.status} {reply.reason}: {reply.body[:100].decode(errors='replace')}")
     return reply.body
@@ -94,7 +98,7 @@ class HttpConnection:
     def __init__(self, address: str, headers: str = "") -> None:
         self._address = address
         self._headers = headers
-        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._client: _Client | None = None
 
     async def open(self) -> None:
         """Connect.
@@ -105,13 +109,13 @@ class HttpConnection:
         await self.close()
         host, _, port = self._address.rpartition(":")
         async with asyncio.timeout(OPEN_TIMEOUT_S):
-            self._streams = await asyncio.open_connection(host, int(port))
+            _, self._client = await asyncio.get_running_loop().create_connection(_Client, host, int(port))
 
     async def close(self) -> None:
         """Disconnect. The request under way fails."""
-        streams, self._streams = self._streams, None
-        if streams is not None:
-            streams[1].transport.abort()
+        client, self._client = self._client, None
+        if client is not None:
+            client.transport.abort()
 
     async def request(self, method: str, path: str, body: bytes = b"", bytes_max: int = REPLY_BYTES_MAX) -> Reply:
         """Send one request, once. A reply of more than `bytes_max` counts as incomplete.
@@ -120,20 +124,18 @@ class HttpConnection:
             Definite: there is no connection, so nothing was sent.
             Indefinite: there was no complete reply.
         """
-        if self._streams is None or self._streams[0].at_eof() or self._streams[1].is_closing():
+        if self._client is None or self._client.transport.is_closing():
             try:
                 await self.open()
             except OSError as error:
                 raise Definite(f"no connection: {error or 'not in time'}") from None
-        assert self._streams is not None
-        reader, writer = self._streams
+        assert self._client is not None
         usable = False
         try:
             head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}\r\n"
-            writer.write(f"{head}{self._headers}\r\n".encode() + body)
-            reply = await _read_reply(reader, self._address, bytes_max)
+            reply = await self._client.ask(f"{head}{self._headers}\r\n".encode() + body, bytes_max)
             usable = not reply.last
-        except (OSError, EOFError, asyncio.LimitOverrunError, ValueError) as error:
+        except _BadReplyError as error:
             raise Indefinite(f"no complete reply: {error}") from None
         finally:
             if not usable:
@@ -141,30 +143,109 @@ class HttpConnection:
         return reply
 
 
-async def _read_reply(reader: asyncio.StreamReader, where: str, bytes_max: int) -> Reply:
-    status, reason, size, last = _head(await reader.readuntil(b"\r\n\r\n"))
-    if size is not None:
-        _require_bounded(size, where, bytes_max)
-        return Reply(status, reason, await reader.readexactly(size), last)
-    body = bytearray()
-    while size := int(await reader.readuntil(b"\r\n"), 16):
-        _require_bounded(len(body) + size, where, bytes_max)
-        body += (await reader.readexactly(size + 2))[:-2]
-    while await reader.readuntil(b"\r\n") != b"\r\n":
-        pass  # read the trailers, too: the rest of a reply would be taken for the next one
-    return Reply(status, reason, bytes(body), last)
+class _BadReplyError(Exception):
+    """The reply is cut off, too long or malformed."""
+
+
+class _Client(asyncio.Protocol):
+    """Reads the replies on one connection. The streams of asyncio would take twice as long."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._received = bytearray()
+        self._waiter: asyncio.Future[Reply] | None = None
+        self._bytes_max = 0
+        self._head: _Head | None = None
+        self._chunks = bytearray()
+
+    def ask(self, request: bytes, bytes_max: int) -> asyncio.Future[Reply]:
+        """Send a request. The result is its reply, or a _BadReplyError. After an error, close the connection."""
+        self._waiter, self._bytes_max = self._loop.create_future(), bytes_max
+        if self.transport.is_closing():
+            self._fail("the connection is closed")
+        else:
+            self.transport.write(request)
+        return self._waiter
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._fail(str(error or "the connection ended before the reply was complete"))
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if self._waiter is not None and not self._waiter.done():
+            try:
+                if (reply := self._take_reply()) is None:
+                    return
+                self._waiter.set_result(reply)
+            except ValueError as error:
+                self._fail(f"the reply is malformed or too long: {error}")
+        if self._received:
+            self.transport.abort()  # nobody asked for this, and the next request would take it for its reply
+
+    def _fail(self, why: str) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_exception(_BadReplyError(why))
+
+    def _take_reply(self) -> Reply | None:
+        """Take a reply from the received bytes; None if it is not complete yet."""
+        received = self._received
+        if self._head is None:
+            if (end := _after(received, b"\r\n\r\n")) is None:
+                return None
+            self._head = _head(bytes(received[:end]))
+            del received[:end]
+        status, reason, size, last = self._head
+        if size is None:
+            if not self._take_chunks():
+                return None
+            body, self._chunks = bytes(self._chunks), bytearray()
+        else:
+            self._require_bounded(size)
+            if len(received) < size:
+                return None
+            body = bytes(received[:size])
+            del received[:size]
+        self._head = None
+        return Reply(status, reason, body, last)
+
+    def _take_chunks(self) -> bool:
+        """Take the chunks that are complete. Return whether the last one has come, with the trailers after it."""
+        received = self._received
+        while (begin := _after(received, b"\r\n")) is not None:
+            if not (size := int(received[:begin], 16)):
+                end = _after(received, b"\r\n\r\n")
+                del received[: end or 0]
+                return end is not None
+            self._require_bounded(size, len(self._chunks))
+            if len(received) < begin + size + 2:
+                break
+            self._chunks += received[begin : begin + size]
+            del received[: begin + size + 2]
+        return False
+
+    def _require_bounded(self, size: int, before: int = 0) -> None:
+        if not 0 <= size <= self._bytes_max - before:
+            raise ValueError(f"{size} bytes are announced, and {self._bytes_max} are allowed in all")
+
+
+def _after(received: bytearray, mark: bytes) -> int | None:
+    """Return the offset after the first `mark`; None if it has not come yet."""
+    if (at := received.find(mark, 0, HEAD_BYTES_MAX)) >= 0:
+        return at + len(mark)
+    if len(received) >= HEAD_BYTES_MAX:
+        raise ValueError(f"its head has more than {HEAD_BYTES_MAX} bytes")
+    return None
 
 
 @lru_cache(maxsize=64)  # servers send the same head again and again
-def _head(data: bytes) -> tuple[int, str, int | None, bool]:
-    """Return the fields of a Reply, with the body's size in place of the body: None if it comes in chunks."""
+def _head(data: bytes) -> _Head:
     first, *lines = data.decode("latin-1").split("\r\n")
     status, _, reason = first.partition(" ")[2].partition(" ")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
     size = None if headers.get("transfer-encoding") == "chunked" else int(headers.get("content-length", "0"))
     return int(status), reason, size, headers.get("connection", "").lower() == "close"
-
-
-def _require_bounded(size: int, where: str, bytes_max: int) -> None:
-    if size > bytes_max:
-        raise OSError(f"{where}: the reply has more than {bytes_max} bytes")

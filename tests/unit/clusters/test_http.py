@@ -80,3 +80,44 @@ def test_nobody_listens() -> None:
     """A refused connection is an OSError too."""
     with pytest.raises(OSError, match="Errno 111"):
         asyncio.run(http.get("127.0.0.1", 1, "/x", timeout_s=1))
+
+
+def converse(*replies: bytes) -> list[tuple[bytes, int]]:
+    """Send a request for each reply. Return each body with the number of its connection.
+
+    The server sends a reply up to a "|" byte by byte, and the rest at once.
+    """
+
+    async def main() -> list[tuple[bytes, int]]:
+        left, writers = list(replies), []
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writers.append(writer)
+            with contextlib.suppress(ConnectionError, EOFError), contextlib.closing(writer):
+                while await reader.readuntil(b"\r\n\r\n"):
+                    slow, _, rest = left.pop(0).partition(b"|")
+                    for byte in slow:
+                        writer.write(bytes([byte]))
+                        await asyncio.sleep(0)
+                    writer.write(rest)
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            connection = http.HttpConnection(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            found = [((await connection.request("GET", "/")).body, len(writers)) for _ in replies]
+            await connection.close()
+        return found
+
+    return asyncio.run(main())
+
+
+def test_replies_may_arrive_in_any_pieces() -> None:
+    """One connection serves them all, also after chunks with trailers."""
+    chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n\r\n\r\n\r\n1\r\nx\r\n0\r\nA: b\r\n\r\n"
+    plain = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab"
+    assert converse(chunked, plain, b"|" + chunked) == [(b"\r\n\r\nx", 1), (b"ab", 1), (b"\r\n\r\nx", 1)]
+
+
+def test_a_reply_that_nobody_asked_for_ends_the_connection() -> None:
+    """The next request does not take it for its own."""
+    one, two, three = (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n%d" % number for number in (1, 2, 3))
+    assert converse(b"|" + one + two, three) == [(b"1", 1), (b"3", 2)]
