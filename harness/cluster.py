@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, ContractError, HarnessError, UsageError, describe, is_unexpected
@@ -194,8 +194,8 @@ class Cluster:
             ContractError: the answer is no NodeStatus, or names a role or a node that does not exist.
             Exception: the node does not answer in time.
         """
-        assert isinstance(self.system, HasStatus)
-        status = await limited(LIMITS_S["status"], self.system.status, self.nodes[name])
+        system = cast(HasStatus, self.system)  # isinstance is slow for a protocol
+        status = await limited(LIMITS_S["status"], system.status, self.nodes[name])
         if wrong := self._wrong(status):
             raise ContractError(f"{type(self.system).__name__}.status returned {status!r}", wrong)
         return status

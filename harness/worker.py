@@ -235,6 +235,7 @@ class Drive:
         nemesis_workers: int = 1,
     ) -> None:
         self._recorder = recorder
+        self._timeout_ns = int(timeout_s * SECOND_NS)
         nemesis_workers = 0 if nemesis is None else nemesis_workers
         workers = concurrency + nemesis_workers
         self._workers = []
@@ -345,13 +346,17 @@ class Drive:
     async def _tick(self) -> None:
         """Cancel late operations, and write events to the file every FLUSH_S."""
         recorder, flush_ns = self._recorder, int(FLUSH_S * SECOND_NS)
-        flushed_ns = 0
+        flushed_ns = look_ns = 0
         while True:
             await asyncio.sleep(TICK_S)
             now_ns = recorder.now_ns()
-            for worker in self._workers:
-                if 0 < worker.deadline_ns <= now_ns:
-                    worker.cut_off(now_ns)
+            if now_ns >= look_ns:
+                look_ns = now_ns + self._timeout_ns  # no operation that begins from now on is late before this
+                for worker in self._workers:
+                    if 0 < worker.deadline_ns <= now_ns:
+                        worker.cut_off(now_ns)
+                    if 0 < worker.deadline_ns < look_ns:
+                        look_ns = worker.deadline_ns
             if now_ns - flushed_ns >= flush_ns:
                 recorder.flush()
                 flushed_ns = now_ns
