@@ -2,7 +2,7 @@
 
     python -m benchmarks.record
 
-The workload register runs on the system in memory, with all parts of a real run: the generator, a timeout for each
+The workload register runs on the system `noop`, with all parts of a real run: the generator, a timeout for each
 operation, and the history on disk. The process uses one core. The target is 100,000 operations a second.
 """
 
@@ -17,7 +17,8 @@ import time
 from pathlib import Path
 from random import Random
 
-from kingslayer.clusters.systems.memory import Memory, MemoryBackend
+from kingslayer.clusters.systems.memory import MemoryBackend
+from kingslayer.clusters.systems.noop import Noop
 from kingslayer.generator import time_limit
 from kingslayer.harness.cluster import Cluster
 from kingslayer.harness.recorder import Recorder
@@ -34,7 +35,7 @@ ROUNDS = 5
 async def rate(path: Path, seed: int) -> tuple[float, float]:
     """Run the workload once; return the completed operations and the recorded events, a second."""
     workload = RegisterWorkload({})
-    cluster = Cluster(MemoryBackend("benchmark"), Memory(), [f"n{number}" for number in range(1, NODES + 1)])
+    cluster = Cluster(MemoryBackend("benchmark"), Noop(), [f"n{number}" for number in range(1, NODES + 1)])
     await cluster.up([])
     await cluster.boot()
 

@@ -14,6 +14,7 @@ from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace
 from kingslayer.clusters.systems.coordinator.leases import CoordinatorLeases
 from kingslayer.clusters.systems.coordinator.lock import CoordinatorLock
 from kingslayer.clusters.systems.coordinator.node.watches import Watch
+from kingslayer.clusters.systems.coordinator.register import CoordinatorRegister
 from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
 from kingslayer.clusters.systems.coordinator.transactions import CoordinatorTransactions
 from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
@@ -33,6 +34,10 @@ class _Connected(MemoryFacet):
     def __init__(self, replicas: Replicas, replica: Replica) -> None:
         super().__init__(replicas, replica)
         self._connection: Connection = MemoryConnection(replicas, replica)
+
+
+class MemoryRegister(_Connected, CoordinatorRegister):
+    """Registers through one node."""
 
 
 class MemoryLock(_Connected, CoordinatorLock):

@@ -1,4 +1,4 @@
-"""The servers of the system `memory`: a leader replicates registers and a state machine, without any waiting.
+"""The servers of the system `memory`: a leader replicates the coordinator's state machine, without any waiting.
 
 A leader and the nodes that are connected to it form a *group*. A group serves only while it has a majority of all
 nodes. Whenever a link or a node changes, the groups are formed again:
@@ -7,11 +7,9 @@ nodes. Whenever a link or a node changes, the groups are formed again:
 - Otherwise a node with a majority of votes is elected. A node votes only for one whose copy is at least as new as its
   own.
 
-An operation changes every copy of the group at one instant. Any two majorities share a node. So there is one group at a
-time, and its leader's copy has every write that took effect: the registers are linearizable.
-
-All other services are in the state machine. The nodes of a group share one machine, so a command is applied only once.
-Nodes that drop out of the group keep a snapshot of it.
+The nodes of a group share one machine, so a command is applied only once. Nodes that drop out of the group keep a
+snapshot of it. Any two majorities share a node. So there is one group at a time, and its machine has every command that
+took effect: the services are linearizable.
 """
 
 from __future__ import annotations
@@ -26,32 +24,34 @@ from kingslayer.clusters.backends.memory import MemoryNode
 from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
 from kingslayer.clusters.systems.coordinator.raft.members import founded
 from kingslayer.clusters.systems.memory.machine import Machine
-from kingslayer.errors import Definite
-from kingslayer.op import freeze
 from kingslayer.protocols import NodeStatus
 
 
 class Group:
-    """A leader and its followers. All their copies are the same."""
+    """A leader and its followers."""
 
-    __slots__ = ("copies", "leader", "revision")
+    __slots__ = ("leader", "members", "revision")
 
     def __init__(self, leader: Replica, members: Sequence[Replica]) -> None:
         self.leader = leader
         self.revision = leader.revision
-        self.copies = [member.data for member in members]
+        self.members = members
 
 
 class Replica:
-    """The state of one node: on its disk the data, the machine and the term; in its memory role, leader and group."""
+    """The state of one node: on its disk the machine and the term; in its memory role, leader and group.
 
-    __slots__ = ("data", "group", "leader", "machine", "node", "revision", "role", "synced", "term")
+    Attributes:
+        difference: between its digest and that of its machine. Only a bug makes one.
+    """
+
+    __slots__ = ("difference", "group", "leader", "machine", "node", "revision", "role", "synced", "term")
 
     machine: Machine
 
     def __init__(self, node: MemoryNode) -> None:
         self.node = node
-        self.data: dict[Any, Any] = {}
+        self.difference = 0
         self.term = 0
         self.synced = 0  # the term of the last group that the node was in
         self.revision = 0
@@ -113,29 +113,6 @@ class Replicas:
         """Every node's replica."""
         return self._replicas.values()
 
-    def read(self, replica: Replica, key: Any) -> Any:
-        """Return the value. Here and below, the replica must be in a group."""
-        return replica.data.get(key)
-
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        """Set the value in every copy of the group."""
-        group = replica.group
-        assert group is not None
-        group.revision += 1
-        for copy in group.copies:
-            copy[key] = value
-
-    def cas(self, replica: Replica, key: Any, old: Any, new: Any) -> None:
-        """Set `new` where the value is `old`.
-
-        Raises:
-            Definite: the value is not `old`; `observed` is the value.
-        """
-        value = replica.data.get(key)
-        if value != old or freeze(value) != freeze(old):  # the second tells true from 1
-            raise Definite("the value differs", observed=value)
-        self.write(replica, key, new)
-
     def apply(self, replica: Replica, *requests: Sequence[Any]) -> Machine:
         """Bring the group's machine to the time of the event loop, apply the requests, and return the machine."""
         machine, digest = replica.machine, replica.machine.digest
@@ -192,12 +169,7 @@ class Replicas:
         self._form(candidate, members)
 
     def _form(self, leader: Replica, members: Sequence[Replica]) -> None:
-        """Copy the leader's data to every member, and form the group."""
-        for member in members:
-            if member.newness != leader.newness:
-                member.data = dict(leader.data)
-                member.revision = leader.revision
-                member.synced = leader.synced
+        """Give the leader's machine to every member, and form the group."""
         group = Group(leader, members)
         for member in members:
             member.term = member.synced = leader.term

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -17,13 +16,13 @@ from kingslayer.clusters.systems.memory.clients import (
     MemoryKeyspace,
     MemoryLeases,
     MemoryLock,
+    MemoryRegister,
     MemoryTasks,
     MemoryTransactions,
     MemoryWatch,
 )
 from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.clusters.systems.memory.membership import MemoryMembership
-from kingslayer.clusters.systems.memory.register import MemoryRegister
 from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
 from kingslayer.clusters.systems.shared.choices import choose_version
 from kingslayer.errors import ClusterError, UsageError
@@ -109,10 +108,8 @@ class Memory:
         replica = self._replica(node)
         if replica.group is None:
             raise ClusterError(f"{node.name} does not serve")
-        state = [replica.synced, replica.group.revision]
-        data = sorted(f"{key!r}: {value!r}" for key, value in replica.data.items())
-        data.append(str(replica.machine.digest))
-        return NodeDigest(at=state, digest=hashlib.sha256("\n".join(data).encode()).hexdigest()[:16])
+        digest = replica.machine.digest ^ replica.difference
+        return NodeDigest(at=[replica.synced, replica.group.revision], digest=f"{digest:08x}")
 
     def _replica(self, node: Node) -> Replica:
         assert self._replicas is not None, "booted before it is used"

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend, MemoryNode
-from kingslayer.clusters.systems.memory.register import MemoryRegister
+from kingslayer.clusters.systems.memory.clients import MemoryRegister
 
 ENOUGH_TURNS = 10
 """How many turns of the event loop an operation needs at most."""

@@ -20,33 +20,25 @@ from tests.unit.clusters.memory_stage import Stage, on_stage, turns
 
 
 class Checked(Replicas):
-    """The correct form, each of whose effects is compared with one plain dictionary at the same instant.
+    """The correct form, each of whose effects is compared with one plain variable at the same instant.
 
     An effect lies between its operation's invocation and completion, so that agreement means linearizability.
     """
 
     def __init__(self, nodes: Any, random: Random) -> None:
         super().__init__(nodes, random)
-        self.plain: dict[Any, Any] = {}
+        self.plain: str | None = None
         self.led: dict[int, str] = {}
 
-    def read(self, replica: Replica, key: Any) -> Any:
-        value = super().read(replica, key)
-        assert value == self.plain.get(key)
-        return value
-
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        super().write(replica, key, value)
-        self.plain[key] = value
-
-    def cas(self, replica: Replica, key: Any, old: Any, new: Any) -> None:
-        before = self.plain.get(key)
-        if before == old:
-            super().cas(replica, key, old, new)
-            return
-        with pytest.raises(Definite) as caught:
-            super().cas(replica, key, old, new)
-        assert caught.value.observed == before
+    def act(self, replica: Replica, what: str, value: int) -> None:
+        """Read, write or compare-and-set one key."""
+        if what != "read":
+            expected = str(value) if what == "cas" else None
+            self.apply(replica, (0, "set", "k", str(value + 1), 0, expected))
+            if expected in (None, self.plain):
+                self.plain = str(value + 1)
+        found = self.apply(replica).keys.get("k")
+        assert (found and found.text) == self.plain
 
     def regroup(self) -> None:
         super().regroup()
@@ -78,7 +70,8 @@ def test_the_correct_form_is_one_register(scenes: list[Any], seed: int) -> None:
         for sides, states, one_way, operations in scenes:
             await arrange(stage, sides, states, one_way)
             for what, number, value in operations:
-                act(checked, what, f"n{number + 1}", value)
+                if (replica := checked[f"n{number + 1}"]).group is not None:
+                    checked.act(replica, what, value)
 
     on_stage(story)
 
@@ -96,19 +89,6 @@ async def arrange(stage: Stage, sides: list[str], states: list[str], one_way: se
             await stage.system.start(node)
         if state != "dead":
             await node.signal(signal.SIGSTOP if state == "paused" else signal.SIGCONT)
-
-
-def act(checked: Checked, what: str, name: str, value: int) -> None:
-    """Do an operation, if the node serves."""
-    replica = checked[name]
-    if replica.group is None:
-        return
-    if what == "read":
-        checked.read(replica, "k")
-    elif what == "write":
-        checked.write(replica, "k", value)
-    else:
-        checked.cas(replica, "k", value, value + 1)
 
 
 def test_it_serves_whatever_majority_is_left() -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from kingslayer.clusters.systems.memory.replicas import Group, Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import Group, Replicas
 
 MISHAP: Final = 0.2
 """How often a replica skips an entry."""
@@ -34,20 +34,10 @@ class TermForgotten(Replicas):
 class SkippedEntry(Replicas):
     """Sometimes a replica skips an entry, and goes on as if it had applied it."""
 
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        group = replica.group
-        assert group is not None
-        careless = self.random.choice(group.copies) if self.random.random() < MISHAP else None
-        before = None if careless is None else dict(careless)
-        super().write(replica, key, value)
-        if careless is not None and before is not None:
-            careless.clear()
-            careless.update(before)
-
     def count_entry(self, group: Group) -> None:
         super().count_entry(group)
         if self.random.random() < MISHAP:  # the nodes share their machine, so only the digest of one can differ
-            self.random.choice(group.copies)["skipped entry"] = group.revision
+            self.random.choice(group.members).difference = group.revision
 
 
 class Panics(Replicas):

@@ -2,52 +2,59 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.clusters.backends.memory import MemoryNode
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.errors import Definite
-from kingslayer.op import freeze
+from kingslayer.clusters.systems.coordinator.connection import path_of
+from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
+from kingslayer.clusters.systems.coordinator.machine.state import Results
+from kingslayer.clusters.systems.memory.machine import Machine, Query
+from kingslayer.clusters.systems.memory.replicas import Replicas
 
-LAG_WRITES = 8
+LAG_WRITES: Final = 8
 """How many writes the followers lag behind under the bug stale-reads."""
 
-MISHAP = 0.02
+MISHAP: Final = 0.02
 """How often a write goes wrong under the bugs lost-writes and dirty-reads."""
 
-BETWEEN_S = 0.01
+BETWEEN_US: Final = 10_000
 """How long the two steps of a compare-and-set are apart under the bug non-atomic-cas."""
 
 
-class StaleReads(Replicas):
+def _value(text: str) -> Outcome:
+    return Outcome(DONE, f'{{"value": {text}}}')
+
+
+class StaleReads(Machine):
     """Followers answer reads from a copy that lags by a few writes."""
 
-    def __init__(self, nodes: Sequence[MemoryNode], random: Random) -> None:
-        super().__init__(nodes, random)
-        self._replaced: deque[tuple[Any, Any]] = deque(maxlen=LAG_WRITES)
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._replaced: deque[tuple[str, str]] = deque(maxlen=LAG_WRITES)
 
-    def read(self, replica: Replica, key: Any) -> Any:
-        if replica.role != "leader":
-            for written, before in self._replaced:
-                if written == key:
-                    return before
-        return super().read(replica, key)
+    def answer(self, target: str, query: Query) -> Outcome:
+        for path, before in self._replaced if self.asked.role != "leader" else ():
+            if path == target:
+                return _value(before)
+        return query(self)
 
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        self._replaced.append((key, super().read(replica, key)))
-        super().write(replica, key, value)
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+        before = self._read(key)
+        if (result := super()._set(key, text, lease, expected)).status == DONE:
+            self._replaced.append((path_of(key), before))
+        return result
 
 
-class LostWrites(Replicas):
+class LostWrites(Machine):
     """Sometimes an acknowledged write is lost."""
 
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        if self.random.random() >= MISHAP:
-            super().write(replica, key, value)
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+        if expected in (None, self._read(key)) and self.sometimes(MISHAP):
+            return outcome(DONE, revision=self.keys.revision)
+        return super()._set(key, text, lease, expected)
 
 
 class SplitBrain(Replicas):
@@ -58,39 +65,46 @@ class SplitBrain(Replicas):
         self.quorum = 1
 
 
-class DirtyReads(Replicas):
+class DirtyReads(Machine):
     """Readers see a refused write until the next write."""
 
-    def __init__(self, nodes: Sequence[MemoryNode], random: Random) -> None:
-        super().__init__(nodes, random)
-        self._refused: dict[Any, Any] = {}
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._refused: dict[str, str] = {}
 
-    def read(self, replica: Replica, key: Any) -> Any:
-        return self._refused[key] if key in self._refused else super().read(replica, key)
+    def answer(self, target: str, query: Query) -> Outcome:
+        return _value(self._refused[target]) if target in self._refused else query(self)
 
-    def write(self, replica: Replica, key: Any, value: Any) -> None:
-        if self.random.random() < MISHAP:
-            self._refused[key] = value
-            raise Definite("refused")
-        self._refused.pop(key, None)
-        super().write(replica, key, value)
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+        if expected in (None, self._read(key)):
+            if self.sometimes(MISHAP):
+                self._refused[path_of(key)] = text
+                return outcome(REFUSED, error="refused")
+            self._refused.pop(path_of(key), None)
+        return super()._set(key, text, lease, expected)
 
 
-class NonAtomicCas(Replicas):
+class NonAtomicCas(Machine):
     """A compare-and-set compares and sets in two steps."""
 
-    def cas(self, replica: Replica, key: Any, old: Any, new: Any) -> None:
-        value = replica.data.get(key)
-        if freeze(value) != freeze(old):
-            raise Definite("the value differs", observed=value)
-        asyncio.get_running_loop().call_later(BETWEEN_S, self._set_late, replica, key, new)
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self._compared: deque[tuple[int, str, str]] = deque()  # when each key is set, and to what
 
-    def _set_late(self, replica: Replica, key: Any, new: Any) -> None:
-        if replica.group is not None:
-            self.write(replica, key, new)
+    def apply(self, time: int, requests: Iterable[Sequence[Any]]) -> Results:
+        while self._compared and self._compared[0][0] <= time:
+            _, key, text = self._compared.popleft()
+            super()._set(key, text, 0, None)
+        return super().apply(time, requests)
+
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+        if expected != self._read(key):
+            return super()._set(key, text, lease, expected)
+        self._compared.append((self.time + BETWEEN_US, key, text))
+        return outcome(DONE, revision=self.keys.revision)
 
 
-REGISTER_BUGS = {
+REGISTER_BUGS: Final = {
     "stale-reads": StaleReads,
     "lost-writes": LostWrites,
     "split-brain": SplitBrain,
