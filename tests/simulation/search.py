@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 from unittest.mock import patch
@@ -31,7 +32,7 @@ class RaftOnly(Replica):
     def receive(self, source: int, message: Message | RequestMessage) -> None:
         self.raft.step(source, message)  # type: ignore[arg-type]
 
-    def turn(self, now: int) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> Turn:
         effects = self.raft.take()
         if self.raft.commit - self.raft.log.base > self._entries_max:
             self.raft.compact(self.state.dump(), self._entries_max // 2)

@@ -51,14 +51,14 @@ class Table:
         for _ in range(times):
             self._now_us += TICK_US
             self.nodes[number].tick()
-            self._turn(number)
+            self.turn(number)
 
     def deliver(self, source: int, target: int) -> bool:
         """Deliver what one node has sent to another; return whether there was anything."""
         messages = self.mail.pop((source, target), [])
         for message in messages:
             self.nodes[target].receive(source, message)
-            self._turn(target)
+            self.turn(target)
         return bool(messages)
 
     def connect(self, one: int, other: int) -> None:
@@ -93,15 +93,16 @@ class Table:
     def write(self, number: int, *command: Any) -> None:
         """Let a client of a node write. Its answer has the command's name."""
         self.nodes[number].write(command[0], command)
-        self._turn(number)
+        self.turn(number)
 
     def set(self, number: int, key: str) -> None:
         """Let a client of a node set a key."""
         self.write(number, "set", key, "1", 0, None)
 
-    def _turn(self, number: int) -> None:
+    def turn(self, number: int) -> None:
+        """Let a node act on its inputs."""
         for _ in "12":  # the second one is for what follows when the disk is ready
-            turn = self.nodes[number].turn(self._now_us)
+            turn = self.nodes[number].turn(lambda: self._now_us)
             self.nodes[number].stored(turn)
             for target, message in (*turn.now, *turn.promises):
                 self.mail[number, target].append(message)

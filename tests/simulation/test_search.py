@@ -7,19 +7,19 @@ import pytest
 from tests.simulation.search import search
 
 BUGS = {
-    "votes-counted-by-number": (2, "leader completeness"),
+    "votes-counted-by-number": (4, "leader completeness"),
     "vote-by-length": (17, "leader completeness"),
-    "vote-not-kept": (39, "one vote"),
-    "vote-forgotten": (19, "one vote"),
+    "vote-not-kept": (4, "one vote"),
+    "vote-forgotten": (17, "one vote"),
     "commit-unchecked": (2, "state machine safety"),
     "append-truncates": (5, "leader completeness"),
-    "ack-before-flush": (34, "leader completeness"),
-    "tail-kept": (2, "log matching"),
-    "learner-elected": (52, "election safety"),
-    "commit-on-fewer": (2446, "progress"),
+    "ack-before-flush": (12, "leader completeness"),
+    "tail-kept": (5, "log matching"),
+    "learner-elected": (33, "election safety"),
+    "commit-on-fewer": (1424, "progress"),
     "snapshot-without-members": (28, "progress"),
-    "two-changes-at-once": (65, "leader completeness"),
-    "members-not-rolled-back": (152, "progress"),
+    "two-changes-at-once": (36, "leader completeness"),
+    "members-not-rolled-back": (314, "progress"),
 }
 """A seed that finds each bug at once, and the promise that it breaks."""
 

@@ -13,13 +13,13 @@ from tests.simulation.services import WORKLOADS, simulate
 
 FOUND = {
     "answer-by-index": ("register", 1, "lost update"),
-    "forwarded-twice": ("register", 15, "value never written"),
-    "lease-by-wall-clock": ("lease", 2, "lost early"),
+    "forwarded-twice": ("register", 1, "value never written"),
+    "lease-by-wall-clock": ("lease", 10, "lost early"),
     "new-leader-new-time": ("lease", 3, "lost early"),
-    "read-too-early": ("register", 2, "stale read"),
+    "read-too-early": ("register", 1, "stale read"),
     "snapshot-without-leases": ("lease", 32, "late expiry"),
-    "status-from-memory": ("election", 3, "term went back"),
-    "tokens-by-leader": ("lock", 6, "broken fencing"),
+    "status-from-memory": ("election", 1, "term went back"),
+    "tokens-by-leader": ("lock", 3, "broken fencing"),
     "watch-from-here": ("watch", 1, "missed change"),
 }
 """The workload that finds each bug, a seed that does so at once, and one anomaly."""
@@ -31,7 +31,7 @@ def test_a_correct_cluster_is_valid(workload: str, tmp_path: Path) -> None:
 
     No request is carried out twice, whichever nodes have passed it on.
     """
-    summary, world = simulate(workload, 1, tmp_path, Bug("", Parts()))
+    summary, world = simulate(workload, 2, tmp_path, Bug("", Parts()))
     assert summary.verdict == "valid", "\n".join([*world.trace, str(summary)])
     requests = world.invariants.requests()
     assert len(requests) == len(set(requests)) > 100
@@ -48,4 +48,4 @@ def test_a_bug_is_found(bug: str, tmp_path: Path) -> None:
 def test_a_snapshot_that_is_merged_makes_states_differ(tmp_path: Path) -> None:
     """A node that got one still has what was removed meanwhile."""
     with pytest.raises(Violation, match="has another state"):
-        simulate("lease", 4, tmp_path, BUGS["snapshot-merges"])
+        simulate("lease", 1, tmp_path, BUGS["snapshot-merges"])

@@ -212,7 +212,7 @@ class World:
             self.nodes.append(node)
             self.timer.later(self.random.randrange(self.election_us), self.boot, node)
         for node in self.nodes:
-            if members.had(node.number) and not node.is_leaving:
+            if node.number in members.former and not node.is_leaving:
                 node.is_leaving = True
                 self.timer.later(self.random.randrange(10 * self.election_us), self._remove, node)
 
@@ -245,13 +245,14 @@ class World:
             assert node.replica is not None
             node.replica.tick()
             self.timer.later(TICK_US, self._tick, node, start)
-            self.turn(node)
+            if not node.replica.only_follows:
+                self.turn(node)
 
     def turn(self, node: Node) -> None:
         """Do what follows from a node's inputs."""
         replica = node.replica
         assert replica is not None
-        turn = replica.turn(self.now_of(node))
+        turn = replica.turn(lambda: self.now_of(node))
         self.invariants.check(node.number, replica, turn)
         if node.leads != (replica.raft.role is Role.LEADER):
             self._tell_role(node, replica)
@@ -301,7 +302,8 @@ class World:
             for target, message in turn.promises:
                 self._send(node, target, message)
         self._flush(node)
-        self.turn(node)
+        if not node.replica.only_follows:
+            self.turn(node)
 
     # Links
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from kingslayer.clusters.systems.coordinator.machine.clock import Clock
 from kingslayer.clusters.systems.coordinator.node.replica import Replica, Turn
@@ -30,13 +31,13 @@ class EndsLeasesItself(Replica):
 
     _led = False
 
-    def turn(self, now: int) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> Turn:
         if self._led:
-            time = self._clock.advance(now)
+            time = self._clock.advance(now_us())
             for lease in [lease for lease, one in self.state.leases.all.items() if one.end <= time]:
                 self.write(None, ["revoke", lease])
         self._led = self.raft.role is Role.LEADER
-        return super().turn(now)
+        return super().turn(now_us)
 
 
 class OwnTime(Clock):

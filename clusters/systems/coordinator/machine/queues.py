@@ -54,6 +54,8 @@ class Queues:
 
     def take_ended(self, now: int) -> list[tuple[Waiter, str]]:
         """Remove the requests that have waited long enough, and return them with their keys."""
+        if not self._queues:
+            return []
         ended = [(waiter, key) for key, queue in self._queues.items() for waiter in queue if waiter.end <= now]
         if ended:
             left = {key: deque(one for one in queue if one.end > now) for key, queue in self._queues.items()}
@@ -63,4 +65,4 @@ class Queues:
     @property
     def next_end(self) -> int | None:
         """When the next request has waited long enough; None if nobody waits."""
-        return min((waiter.end for queue in self._queues.values() for waiter in queue), default=None)
+        return min(waiter.end for queue in self._queues.values() for waiter in queue) if self._queues else None

@@ -115,7 +115,7 @@ class State:
     def next_end(self) -> int | None:
         """When something ends by itself; None if nothing does."""
         ends = (self.leases.next_end, self.queues.next_end, self.tasks.next_end(self.time))
-        return min([end for end in ends if end is not None], default=None)
+        return None if ends == (None, None, None) else min([end for end in ends if end is not None])
 
     def digest_at(self, index: int) -> int | None:
         """Return the digest after an entry; None if it is not kept any more, or was not applied yet."""
@@ -129,10 +129,11 @@ class State:
         before = self.keys.get(key)
         if expected is not None and expected != (before.text if before else ABSENT):
             return Outcome(REFUSED, f'{{"error": "the value differs", "value": {before.text if before else ABSENT}}}')
-        holder = self.leases.get(lease)
+        holder = self.leases.get(lease) if lease else None
         if lease and holder is None:
             return outcome(REFUSED, error="the lease has ended")
-        self._detach(key)
+        if before is not None and before.lease:
+            self._detach(key)
         if holder is not None:
             holder.keys[key] = None
         return self._changed(self.keys.set(key, text, lease))

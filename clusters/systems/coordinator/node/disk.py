@@ -145,7 +145,7 @@ class Disk:
         os.fsync(self._folder)
 
     def _require_own(self, buffer: bytes, cluster: str, node: int) -> None:
-        _, version, owner, name = identity(buffer)
+        version, owner, name = identity(buffer)
         if (version, owner, name) != (FORMAT, node, cluster.encode()):
             raise WrongFileError(
                 f"{self.path} belongs to node {owner} of the cluster {name.decode(errors='replace')!r}, in format "
@@ -164,7 +164,8 @@ def owner(folder: Path) -> int | None:
     if not path.exists():
         return None
     with path.open("rb") as file:
-        return identity(file.read(BLOCK)).second
+        _, node, _ = identity(file.read(BLOCK))
+    return node
 
 
 def _records(batch: Sequence[Write], place: int) -> bytearray:

@@ -17,13 +17,18 @@ class Health:
 
     Args:
         me: this node.
+
+    Attributes:
+        heard: by node, the tick at which its last message came.
+        loads: by node, the last load that it told.
+        requests: of this node's clients, since it told its load.
     """
 
     def __init__(self, me: int) -> None:
         self._me = me
         self._tick = 0
-        self._heard: dict[int, int] = {}
-        self._loads = {me: 0}
+        self.heard: dict[int, int] = {}
+        self.loads = {me: 0}
         self.requests = 0
 
     def tick(self) -> int | None:
@@ -31,26 +36,20 @@ class Health:
         self._tick += 1
         if self._tick % GREETING_TICKS:
             return None
-        load = self._loads[self._me] = round(self.requests / (GREETING_TICKS * TICK_S))
+        load = self.loads[self._me] = round(self.requests / (GREETING_TICKS * TICK_S))
         self.requests = 0
         return load
 
-    def heard(self, node: int, load: int | None = None) -> None:
-        """Note a message from another node, and its load if the message tells it."""
-        self._heard[node] = self._tick
-        if load is not None:
-            self._loads[node] = load
-
     def of(self, members: Configuration) -> list[dict[str, Any]]:
         """Return what is known of each member, as JSON."""
-        self._heard[self._me] = self._tick
+        self.heard[self._me] = self._tick
         return [
             {
                 "id": number,
                 **member._asdict(),
-                "healthy": number in self._heard and self._tick - self._heard[number] <= HEALTHY_TICKS,
-                "last_seen_s": (self._tick - self._heard[number]) * TICK_S if number in self._heard else None,
-                "load": self._loads.get(number),
+                "healthy": number in self.heard and self._tick - self.heard[number] <= HEALTHY_TICKS,
+                "last_seen_s": (self._tick - self.heard[number]) * TICK_S if number in self.heard else None,
+                "load": self.loads.get(number),
             }
             for number, member in members.members.items()
         ]

@@ -94,7 +94,8 @@ class Node:
     def _tick(self) -> None:
         self._loop.call_later(TICK_S, self._tick)
         self._replica.tick()
-        self._wake()
+        if not self._replica.only_follows:
+            self._wake()
 
     def _receive(self, source: int, message: PeerMessage) -> None:
         self._replica.receive(source, message)
@@ -111,8 +112,9 @@ class Node:
         if self._over.done():
             return
         try:
-            turn = self._replica.turn(self._replica.parts.now_us())
-            self._send(turn.now)
+            turn = self._replica.turn(self._replica.parts.now_us)
+            if turn.now:
+                self._send(turn.now)
             for client, result in turn.answers:
                 if isinstance(client, Connection):
                     client.answer(result)
@@ -123,16 +125,24 @@ class Node:
             if turn.vote is not None or turn.entries or turn.promises:
                 self._writing.append(turn)
                 self._flush()
-            self._tell_role()
-            self._tell_difference()
-            members = self._replica.raft.members.now
-            if members is not self._members and self._replica.me in members.members:
-                self._members = members  # a node that joins reads older ones first, whose members may be gone
-                self._peers.configure(members.members)
-            if self._replica.is_removed:
-                self._finish(RemovedError())
+            self._follow_changes()
         except Exception as error:  # a node that is wrong must not go on
             self._finish(error)
+
+    def _follow_changes(self) -> None:
+        """Act on changes of the role, the term, the leader and the members."""
+        replica, raft = self._replica, self._replica.raft
+        if (now := (raft.role, raft.term, raft.leader)) != self._told:
+            self._told = now
+            self._log(f"{raft.role.value} in term {raft.term}, leader: {raft.leader or 'none'}")
+        if replica.difference is not self._difference:
+            self._tell_difference()
+        members = raft.members.now
+        if members is not self._members and replica.me in members.members:
+            self._members = members  # a node that joins reads older ones first, whose members may be gone
+            self._peers.configure(members.members)
+        if replica.is_removed:
+            self._finish(RemovedError())
 
     def _send(self, messages: Sequence[tuple[int, PeerMessage]]) -> None:
         for target, message in messages:
@@ -141,7 +151,7 @@ class Node:
 
     def _flush(self) -> None:
         """Write what waits, in a thread: the disk may be slow, and heartbeats must go on."""
-        if self._is_flushing or not self._writing:
+        if self._is_flushing:
             return
         self._is_flushing = True
         writing, self._writing = self._writing, []
@@ -150,9 +160,9 @@ class Node:
             self._flushed(writing)
             return
         future = self._loop.run_in_executor(self._thread, self._disk.write, batch)
-        future.add_done_callback(lambda done: self._written(done, writing))
+        future.add_done_callback(partial(self._written, writing))
 
-    def _written(self, done: asyncio.Future[None], written: list[Turn]) -> None:
+    def _written(self, written: list[Turn], done: asyncio.Future[None]) -> None:
         if done.cancelled():
             return
         if (error := done.exception()) is not None:
@@ -165,8 +175,10 @@ class Node:
         for turn in written:
             self._replica.stored(turn)
             self._send(turn.promises)
-        self._flush()
-        self._wake()
+        if self._writing:
+            self._flush()
+        if not self._replica.only_follows:
+            self._wake()
 
     def _finish(self, error: BaseException | None) -> None:
         if self._over.done():
@@ -181,14 +193,6 @@ class Node:
         if text not in self._complaints and len(self._complaints) < COMPLAINTS_MAX:
             self._complaints.add(text)
             self._log(text)
-
-    def _tell_role(self) -> None:
-        """Log each change of the role, the term or the leader."""
-        raft = self._replica.raft
-        now = (raft.role, raft.term, raft.leader)
-        if now != self._told:
-            self._told = now
-            self._log(f"{raft.role.value} in term {raft.term}, leader: {raft.leader or 'none'}")
 
     def _tell_difference(self) -> None:
         """Log that this node's state is not the leader's. It goes on: nobody can tell which of the two is wrong."""

@@ -16,19 +16,17 @@ from typing import Final
 
 from kingslayer.clusters.systems.coordinator.node.messages import Forward
 from kingslayer.clusters.systems.coordinator.node.wire import (
-    FRAME_BYTES_MAX,
-    LENGTH,
     MalformedError,
     PeerMessage,
     Piece,
     frame,
-    message,
     pieces,
+    take_message,
 )
 from kingslayer.clusters.systems.coordinator.raft.members import Member
 from kingslayer.clusters.systems.coordinator.raft.messages import Append, Install
 
-VERSION: Final = 3
+VERSION: Final = 4
 CONNECT_S: Final = 0.5
 RETRY_S: Final = 0.1
 SILENCE_MS: Final = 1000
@@ -106,7 +104,9 @@ class _Sender(asyncio.Protocol):
     def send(self, what: PeerMessage) -> bool:
         """Send a message; return False if that is not possible now. Nothing overtakes a snapshot."""
         transport = self._transport
-        if self._pieces or transport.is_closing() or transport.get_write_buffer_size() > WAITING_BYTES_MAX:
+        if self._pieces or transport.is_closing():
+            return False
+        if self._is_full and transport.get_write_buffer_size() > WAITING_BYTES_MAX:
             return False
         if type(what) is Install:
             self._pieces = pieces(what)
@@ -183,6 +183,7 @@ class Peers:
         self._failed = failed
         self._members: Collection[int] = ()
         self._links: dict[tuple[int, bool], _Link] = {}
+        self._met: set[int] = set()  # the nodes that have both of their links
         self._tasks: set[asyncio.Task[None]] = set()
 
     def send(self, target: int, what: PeerMessage) -> bool:
@@ -199,6 +200,9 @@ class Peers:
 
     def meet(self, node: int, address: str) -> None:
         """Connect to a node, if this has not happened yet."""
+        if node in self._met:
+            return
+        self._met.add(node)
         for is_large in (False, True):
             if node != self._identity.node and (node, is_large) not in self._links:
                 link = self._links[node, is_large] = _Link(node, address, self._identity, self._complain)
@@ -213,6 +217,7 @@ class Peers:
             await asyncio.sleep(RETRY_S)
             await link.connect()
         del self._links[node, is_large]
+        self._met.discard(node)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -271,15 +276,7 @@ class Receiver(asyncio.Protocol):
         assert self._source is not None
         source, address = self._source
         self._meet(source, address)
-        buffer, head = self._buffer, LENGTH.size
-        while len(buffer) >= head:
-            (length,) = LENGTH.unpack_from(buffer)
-            if length > FRAME_BYTES_MAX:
-                raise MalformedError("it sent something that is no message")
-            if len(buffer) < head + length:
-                break
-            what = message(bytes(buffer[head : head + length]))
-            del buffer[: head + length]  # a bytearray moves no data for this
+        while self._buffer and (what := take_message(self._buffer)) is not None:
             if type(what) is Piece:
                 self._pieces.append(what.data)  # they are lost with the connection, and Raft sends the snapshot again
                 continue

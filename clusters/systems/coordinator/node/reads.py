@@ -46,10 +46,14 @@ class Reads:
         """Add a read."""
         self._new.append(_Read(client, deadline, query))
 
+    def is_overdue(self, tick: int) -> bool:
+        """Say whether a question has waited so long for its answer that it must be asked again."""
+        return self._asked is not None and tick >= self._asked.tick + ASK_AGAIN_TICKS
+
     def question(self, tick: int) -> int | None:
         """Return the number of a question to be sent to the leader now; None if there is none."""
         if self._asked is not None:
-            if tick < self._asked.tick + ASK_AGAIN_TICKS:
+            if not self.is_overdue(tick):
                 return None
             self._new = self._asked.reads + self._new
             self._asked = None
@@ -70,9 +74,13 @@ class Reads:
         """Answer the reads for which enough of the log was applied."""
         if not self._known:
             return []
-        ready = [read for index, reads in self._known if index <= state.index for read in reads]
-        self._known = [(index, reads) for index, reads in self._known if index > state.index]
-        return [(read.client, read.query(state)) for read in ready]
+        known, self._known, answers = self._known, [], []
+        for index, reads in known:
+            if index > state.index:
+                self._known.append((index, reads))
+            else:
+                answers += [(read.client, read.query(state)) for read in reads]
+        return answers
 
     def expired(self, tick: int) -> list[Answer]:
         """Return who has waited too long."""

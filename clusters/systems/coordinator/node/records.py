@@ -6,11 +6,11 @@ A record is a header (length of the data, checksum, kind, two numbers), the data
 from __future__ import annotations
 
 import struct
-from typing import Final, NamedTuple
+from typing import Final
 from zlib import crc32
 
-HEADER: Final = struct.Struct("<IIqqq")
-NUMBERS: Final = struct.Struct("<qqq")
+HEADER: Final = struct.Struct("<IIQQQ")
+NUMBERS: Final = struct.Struct("<QQQ")
 _START: Final = struct.Struct("<II")
 
 ENTRY: Final = 1
@@ -26,13 +26,10 @@ SNAPSHOT: Final = 5
 """A snapshot: its term, its index, its data. It replaces everything before it."""
 
 
-class Record(NamedTuple):
-    """A record."""
+Record = tuple[int, int, int, bytes, int]
+"""A record's kind, its two numbers, its data, and the offset after it."""
 
-    kind: int
-    first: int
-    second: int
-    data: bytes
+NO_RECORD: Final[Record] = (0, 0, 0, b"", 0)
 
 
 def encode(kind: int, first: int, second: int, data: bytes = b"", *, place: int = 0) -> bytes:
@@ -41,13 +38,13 @@ def encode(kind: int, first: int, second: int, data: bytes = b"", *, place: int 
     return _START.pack(len(data), crc32(checked, place)) + checked + b"\0" * (-len(data) % 8)
 
 
-def decode(buffer: bytes, offset: int, *, place: int = 0) -> tuple[Record, int] | None:
-    """Return the record at an offset, and the offset after it; None if there is no whole and undamaged record."""
-    if offset + HEADER.size > len(buffer):
-        return None
-    length, checksum, kind, first, second = HEADER.unpack_from(buffer, offset)
+def decode(buffer: bytes, offset: int, *, place: int = 0) -> Record:
+    """Return the record at an offset; NO_RECORD if there is no whole and undamaged one."""
     begin = offset + HEADER.size
-    data = bytes(buffer[begin : begin + length])
-    if kind == 0 or len(data) < length or crc32(data, crc32(buffer[offset + 8 : begin], place)) != checksum:
-        return None
-    return Record(kind, first, second, data), begin + length + -length % 8
+    if begin > len(buffer):
+        return NO_RECORD
+    length, checksum, kind, first, second = HEADER.unpack_from(buffer, offset)
+    end = begin + length
+    if kind == 0 or end > len(buffer) or crc32(buffer[offset + _START.size : end], place) != checksum:
+        return NO_RECORD
+    return kind, first, second, buffer[begin:end], end + -length % 8

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from kingslayer.clusters.systems.coordinator.node.records import ENTRY, FILE, FLUSHED, SNAPSHOT, VOTE, Record, decode
+from kingslayer.clusters.systems.coordinator.node.records import ENTRY, FILE, FLUSHED, NO_RECORD, SNAPSHOT, VOTE, decode
 from kingslayer.clusters.systems.coordinator.raft.contract import Saved, Vote
 from kingslayer.clusters.systems.coordinator.raft.messages import Entry, Snapshot
 
@@ -43,8 +43,8 @@ class Recovered(NamedTuple):
     torn: int
 
 
-def identity(buffer: bytes) -> Record:
-    """Return the record that says whose file this is.
+def identity(buffer: bytes) -> tuple[int, int, bytes]:
+    """Return whose file this is: the version of its format, the number of the node, and the name of the cluster.
 
     Raises:
         DamagedError: it is damaged.
@@ -58,11 +58,11 @@ def recover(buffer: bytes) -> Recovered:
     Raises:
         DamagedError: its beginning is damaged.
     """
-    flushed = _single(buffer, FLUSHED_AT, FLUSHED).first
+    flushed, _, _ = _single(buffer, FLUSHED_AT, FLUSHED)
     vote, entries, offset = Vote(), list[Entry](), RECORDS_AT
     snapshot: Snapshot | None = None
-    while (found := decode(buffer, offset, place=offset)) is not None:
-        (kind, first, second, data), offset = found
+    while (found := decode(buffer, offset, place=offset)) is not NO_RECORD:
+        kind, first, second, data, offset = found
         if kind == ENTRY:
             base = 0 if snapshot is None else snapshot.index
             entries[second - base - 1 :] = [Entry(first, second, data)]
@@ -81,8 +81,8 @@ def _used(buffer: bytes) -> int:
     return len(buffer[:end].rstrip(b"\0"))
 
 
-def _single(buffer: bytes, place: int, kind: int) -> Record:
-    found = decode(buffer, place, place=place)
-    if found is None or found[0].kind != kind:
+def _single(buffer: bytes, place: int, kind: int) -> tuple[int, int, bytes]:
+    found, first, second, data, _ = decode(buffer, place, place=place)
+    if found != kind:
         raise DamagedError("the beginning of the file is damaged")
-    return found[0]
+    return first, second, data

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -28,6 +28,8 @@ from kingslayer.clusters.systems.coordinator.raft.members import Configuration, 
 from kingslayer.clusters.systems.coordinator.raft.messages import Entry, Message, Snapshot
 
 PATIENCE_TICKS: Final = 250
+EXPIRY_TICKS: Final = 10
+"""A node looks so often for requests that have waited for longer than PATIENCE_TICKS."""
 ENTRIES_MAX: Final = 20_000
 _JSON: Final = json.JSONDecoder()
 
@@ -126,8 +128,9 @@ class Replica:
         if (load := self.health.tick()) is not None:
             self._now += [(member, Greeting(load)) for member in self.raft.members.others]
         self.raft.tick()
-        self._answers += self._writes.expired(self._ticks)
-        self._answers += self._reads.expired(self._ticks)
+        if self._ticks % EXPIRY_TICKS == 0:
+            self._answers += self._writes.expired(self._ticks)
+            self._answers += self._reads.expired(self._ticks)
 
     def write(self, client: Hashable, command: Sequence[Any]) -> None:
         """Take a client's write: a command for the State."""
@@ -141,8 +144,8 @@ class Replica:
 
     def receive(self, source: int, message: Message | RequestMessage) -> None:
         """Handle a message from another node."""
-        self.health.heard(source, message.load if type(message) is Greeting else None)
-        if self.state.members.now.had(source):
+        self.health.heard[source] = self._ticks
+        if source in self.state.members.now.former:
             self._now.append((source, Farewell(source)))
         if isinstance(message, Message):
             self.raft.step(source, message)
@@ -158,13 +161,21 @@ class Replica:
                 self.raft.read((source, message.number))
         elif isinstance(message, ReadReply):
             self._reads.answered(message.number, message.index)
+        elif isinstance(message, Greeting):
+            self.health.loads[source] = message.load
         elif isinstance(message, Farewell):
             self._was_told = True
 
     @property
     def is_removed(self) -> bool:
         """Whether this node is no member any more, and can end. A leader hands its leadership over first."""
-        return self._was_told or (self.state.members.now.had(self.me) and self.raft.role is not Role.LEADER)
+        return self._was_told or (self.me in self.state.members.now.former and self.raft.role is not Role.LEADER)
+
+    @property
+    def only_follows(self) -> bool:
+        """Whether a turn after `tick` or `stored` would do nothing: a follower acts on messages and requests."""
+        is_follower = self.raft.role is Role.FOLLOWER and self.raft.leader is not None
+        return is_follower and not (self._now or self._answers or self._reads.is_overdue(self._ticks))
 
     def stored(self, turn: Turn) -> None:
         """Note that everything up to this turn is on the disk. Turns are stored in their order."""
@@ -173,15 +184,15 @@ class Replica:
         if turn.vote is not None:
             self.raft.stored_vote(turn.vote)
 
-    def turn(self, now: int) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> Turn:
         """Return what is to be done because of all inputs since the last turn.
 
         Args:
-            now: this machine's clock, in microseconds, read after the inputs. So no stamp is older than its request.
+            now_us: reads this machine's clock. That happens after the inputs, so no stamp is older than its request.
         """
         leader, term = self.raft.leader, self.raft.term
         if leader == self.me:
-            self._lead(now, term)
+            self._lead(now_us(), term)
         elif leader is not None and (batch := self._writes.take(term)):
             self._now.append((leader, Forward(term, *batch)))
         if leader is not None and (number := self._reads.question(self._ticks)) is not None:
@@ -231,24 +242,25 @@ class Replica:
         changes: Sequence[Change] | None = ()
         if effects.snapshot is not None and effects.snapshot.index > self.state.index:
             changes = self._install(effects.snapshot)
-        for entry in effects.committed:
-            self._apply(entry)
-        if effects.committed and changes is not None:
-            changes = [*changes, *self.state.keys.take_new()]
-        if self.raft.commit - self.raft.log.base > self._entries_max:
-            self.raft.compact(self.state.dump(), self._entries_max // 2)
+        if effects.committed:
+            for entry in effects.committed:
+                self._apply(entry)
+            if changes is not None:
+                changes = [*changes, *self.state.keys.take_new()]
+            if self.raft.commit - self.raft.log.base > self._entries_max:
+                self.raft.compact(self.state.dump(), self._entries_max // 2)
         for (source, number), index in effects.reads:
             if source == self.me:
                 self._reads.answered(number, index)
             else:
                 self._now.append((source, ReadReply(self.raft.term, number, index)))
         self._answers += self._reads.ready(self.state)
+        now: Sequence[tuple[int, Message | RequestMessage]]
         now, promises = self.parts.order(effects)
-        turn = Turn(
-            effects.vote, effects.entries, effects.snapshot, [*now, *self._now], promises, self._answers, changes
-        )
-        self._now, self._answers = [], []
-        return turn
+        if self._now:
+            now, self._now = [*now, *self._now], []
+        answers, self._answers = self._answers, []
+        return Turn(effects.vote, effects.entries, effects.snapshot, now, promises, answers, changes)
 
     def _install(self, snapshot: Snapshot) -> Sequence[Change] | None:
         """Take over another node's state. Return the changes that were skipped; None if they are not all known."""

@@ -57,7 +57,7 @@ def check_fields(fields: Fields, known: str) -> None:
 
 def canonical(value: Any) -> str:
     """Return a value as JSON text. Equal values have equal texts."""
-    return _CANONICAL.encode(value)
+    return str(value) if type(value) is int else _CANONICAL.encode(value)
 
 
 def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:

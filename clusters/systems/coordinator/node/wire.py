@@ -44,16 +44,18 @@ FRAME_BYTES_MAX: Final = 1 << 30
 ENTRIES_BYTES_MAX: Final = 8 << 20
 """An Append has as many of its entries as fit into this, and one at least. The leader notices, and sends the others."""
 
-LENGTH: Final = struct.Struct("<I")
+_HEAD: Final = struct.Struct("<IB")
+"""The number of bytes after the length, and the kind."""
+_LENGTH_BYTES: Final = 4
 _KINDS: Final[tuple[type[PeerMessage | Piece], ...]] = (
     VoteRequest, VoteReply, Append, AppendReply, Install, TakeOver, Forward, Refusal, ReadRequest, ReadReply,
     Greeting, Farewell, Piece,
 )  # fmt: skip
 _WITH_DATA: Final = (Append, Forward, Install, Piece)
-_FIELDS: Final = {kind: f"{len(kind._fields) - (kind in _WITH_DATA)}q" for kind in _KINDS}
-_READERS: Final = [(kind, struct.Struct(f"<x{_FIELDS[kind]}"), kind in _WITH_DATA) for kind in _KINDS]
+_FIELDS: Final = {kind: f"{len(kind._fields) - (kind in _WITH_DATA)}Q" for kind in _KINDS}
+_READERS: Final = [(kind, struct.Struct(f"<{_HEAD.size}x{_FIELDS[kind]}"), kind in _WITH_DATA) for kind in _KINDS]
 _WRITERS: Final = {
-    kind: (struct.Struct(f"<IB{_FIELDS[kind]}").pack, numbers.size, number, has_data)
+    kind: (struct.Struct(_HEAD.format + _FIELDS[kind]).pack, numbers.size - _LENGTH_BYTES, number, has_data)
     for number, (kind, numbers, has_data) in enumerate(_READERS)
 }
 
@@ -68,7 +70,7 @@ def frame(message: PeerMessage | Piece) -> bytes:
     if not has_data:
         return pack(size, kind, *message)
     last: Any = message[-1]
-    data: bytes = _encoded(last) if type(message) is Append else last
+    data: bytes = (_encoded(last) if last else b"") if type(message) is Append else last
     return pack(size + len(data), kind, *message[:-1]) + data
 
 
@@ -80,28 +82,34 @@ def pieces(snapshot: Install) -> Iterator[bytes]:
     yield frame(snapshot._replace(data=snapshot.data[last:]))
 
 
-def message(body: bytes) -> PeerMessage | Piece:
-    """Return the message in a frame, without its length.
+def take_message(received: bytearray) -> PeerMessage | Piece | None:
+    """Take the first frame from these bytes, and return its message; None if it is not complete yet.
 
     Raises:
-        MalformedError: it is none.
+        MalformedError: it is no message.
     """
-    try:
-        kind, numbers, has_data = _READERS[body[0]]
-        fields = numbers.unpack_from(body)
-    except (IndexError, struct.error):
-        raise MalformedError("it sent something that is no message") from None
-    for field in fields:
-        if field < 0:
-            raise MalformedError("it sent a message with a negative number")
+    if len(received) < _HEAD.size:
+        return None
+    number: int
+    length, number = _HEAD.unpack_from(received)
+    end = _LENGTH_BYTES + length
+    if length > FRAME_BYTES_MAX or number >= len(_READERS) or end < _READERS[number][1].size:
+        raise MalformedError("it sent something that is no message")
+    if len(received) < end:
+        return None
+    kind, numbers, has_data = _READERS[number]
+    fields = numbers.unpack_from(received)
     if kind is Append:
-        fields += (_entries(body, numbers.size, first=fields[2] + 1) if len(body) > numbers.size else (),)
+        fields += (_entries(bytes(received[numbers.size : end]), first=fields[2] + 1) if end > numbers.size else (),)
     elif has_data:
-        fields += (body[numbers.size :],)
+        fields += (bytes(received[numbers.size : end]),)
+    del received[:end]  # a bytearray moves no data for this
     return tuple.__new__(kind, fields)  # twice as fast as kind(*fields)
 
 
 def _encoded(entries: Sequence[Entry]) -> bytes:
+    if len(entries) == 1:
+        return _record(entries[0])
     records, size = [], 0
     for entry in entries:
         records.append(record := _record(entry))
@@ -115,13 +123,13 @@ def _record(entry: Entry) -> bytes:
     return encode(ENTRY, *entry)
 
 
-def _entries(data: bytes, offset: int, first: int) -> tuple[Entry, ...]:
-    """Return the entries from an offset on. Their indexes must count up from `first`."""
+def _entries(data: bytes, first: int) -> tuple[Entry, ...]:
+    """Return the entries in these records. Their indexes must count up from `first`."""
     entries: list[Entry] = []
+    offset = 0
     while offset < len(data):
-        found = decode(data, offset)
-        if found is None or found[0].kind != ENTRY or found[0].second != first + len(entries):
+        kind, term, index, text, offset = decode(data, offset)
+        if kind != ENTRY or index != first + len(entries):
             raise MalformedError("it sent a damaged entry")
-        (_, term, index, text), offset = found
         entries.append(Entry(term, index, text))
     return tuple(entries)

@@ -57,10 +57,11 @@ class Writes:
         """Return all writes that were not sent yet, to be sent to this term's leader now; None if there are none."""
         if not self._new:
             return None
-        batch = Batch(min(self._new), max(self._new), ",".join(write.text for write in self._new.values()).encode())
-        self._sent.update((number, (term, write)) for number, write in self._new.items())
-        self._new = {}
-        return batch
+        new, self._new, texts = self._new, {}, []
+        for number, write in new.items():
+            self._sent[number] = term, write
+            texts.append(write.text)
+        return Batch(min(new), max(new), ",".join(texts).encode())
 
     def applied(self, number: int, result: Outcome | None) -> list[Answer]:
         """Return who waits for a write that was applied. If there is no result, it comes later."""

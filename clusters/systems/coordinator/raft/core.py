@@ -20,6 +20,7 @@ from kingslayer.clusters.systems.coordinator.raft.messages import (
     TakeOver,
     VoteReply,
     VoteRequest,
+    tells_its_term,
 )
 from kingslayer.clusters.systems.coordinator.raft.reads import Read, Reads
 from kingslayer.clusters.systems.coordinator.raft.replication import Replication
@@ -95,20 +96,18 @@ class Raft:
 
     def step(self, source: int, message: Message) -> None:
         """Handle a message from another node."""
-        if type(message) is VoteRequest:
-            self._on_vote_request(source, message)
-            return
-        if message.term > self.term and not (isinstance(message, VoteReply) and message.is_granted):
+        if message.term > self.term and tells_its_term(message):
             self.follow(message.term, None)
-        if type(message) is VoteReply:
-            self._on_vote(source, message)
+        if type(message) is AppendReply:
+            self._on_append_reply(source, message)
         elif type(message) is Append or type(message) is Install:
             self._on_leader(source, message)
-        elif message.term == self.term:
-            if isinstance(message, AppendReply):
-                self._on_append_reply(source, message)
-            elif self.role is Role.FOLLOWER and self.members.may_lead:
-                self._ask_for_votes(is_trial=False, is_transfer=True)
+        elif type(message) is VoteRequest:
+            self._on_vote_request(source, message)
+        elif type(message) is VoteReply:
+            self._on_vote(source, message)
+        elif message.term == self.term and self.role is Role.FOLLOWER and self.members.may_lead:
+            self._ask_for_votes(is_trial=False, is_transfer=True)
 
     def propose(self, data: bytes) -> int | None:
         """Add an entry to the log. Return its index; None if this node does not lead, or hands its leadership over."""
@@ -168,8 +167,8 @@ class Raft:
     def take(self) -> Effects:
         """Return what is to be done because of all inputs since the last call."""
         if self.role is Role.LEADER:
-            if self.can_read and self._reads.needs_round:
-                self._send_heartbeats()
+            if self._reads.needs_round and self.can_read:
+                self._send_heartbeats(self._replication.quickest())
             for member in self.members.others:
                 if (message := self._replication.next_message(member, self.commit, self.snapshot)) is not None:
                     self._now.append((member, message))
@@ -286,7 +285,7 @@ class Raft:
         self._reads = self._reads_type()
         self._replication.nodes[self.me].accepted(self._stored.last)
         self.start_term()
-        self._send_heartbeats()
+        self._send_heartbeats(self.members.others)
 
     def start_term(self) -> None:
         """Add an entry of the own term: only that commits those of earlier terms (§3.6.2, §6.4).
@@ -304,7 +303,7 @@ class Raft:
 
     def _tick_leader(self) -> None:
         if self._silence % self._timing.heartbeat == 0:
-            self._send_heartbeats()
+            self._send_heartbeats(self._replication.idle(self.members.others))
         if self._silence % (self._timing.election // 3) == 0:
             for member in self.members.others:
                 self._replication.nodes[member].resend_lost()
@@ -317,25 +316,26 @@ class Raft:
             if not self._replication.heard_from_majority():
                 self.follow(self.term, None)  # somebody else may lead by now (§6.2)
 
-    def _send_heartbeats(self) -> None:
-        """Begin a round of heartbeats."""
+    def _send_heartbeats(self, members: list[int]) -> None:
+        """Begin a round of heartbeats. If too few of these members answer it, a later round confirms its reads."""
         number = self._reads.start_round(self.commit if self.can_read else None)
         self._replication.nodes[self.me].round = number
-        self._now += [(member, self._replication.heartbeat(member, self.commit)) for member in self.members.others]
+        self._now += [(member, self._replication.heartbeat(member, self.commit, number)) for member in members]
         self._confirm_reads()
 
     def _on_append_reply(self, source: int, reply: AppendReply) -> None:
-        if self.role is Role.LEADER:
+        if self.role is Role.LEADER and reply.term == self.term:
             self._replication.on_reply(source, reply)
             self._confirm_reads()
             self._finish_hand_over()
-            self._commit()
+            if reply.index > self.commit or self.me in self.members.now.former:
+                self._commit()
 
     def _commit(self) -> None:
         """Commit what a majority has stored. If that removes this node, somebody else must lead (§4.2.2)."""
-        if self.commit < self.log.last:
-            self.commit = max(self.commit, self._replication.committed(self.term))
-        if self.members.are_without_me(self.commit):
+        if (index := self._replication.committed(self.term)) > self.commit:
+            self.commit = index
+        if self.me in self.members.committed(self.commit).former:
             self.hand_over()
 
     def _confirm_reads(self) -> None:
@@ -358,10 +358,10 @@ class Raft:
             self._silence = 0
         else:
             self.follow(message.term, source)
-        if isinstance(message, Install):
-            self._on_install(source, message)
-        else:
+        if isinstance(message, Append):
             self._on_append(source, message)
+        else:
+            self._on_install(source, message)
 
     def _on_install(self, source: int, message: Install) -> None:
         """Replace the log by the leader's snapshot (§5.3), unless this node has all those entries."""
@@ -378,18 +378,18 @@ class Raft:
         """Take over the leader's entries, if the one before them matches (§3.5)."""
         if not self.log.matches(message.previous_index, message.previous_term):
             index = self.log.last_before(message.previous_index, message.previous_term)
-            refusal = AppendReply(
-                self.term, message.round, index, self.log.term(index) or 0, refused=message.previous_index
-            )
+            refusal = AppendReply(self.term, message.round, index, self.log.term(index) or 0, message.previous_index)
             self._now.append((source, refusal))
             return
-        if new := self.log.merge(message.entries):
+        if message.entries and (new := self.log.merge(message.entries)):
             self._new.extend(new)
             self.members.replace(new)
             self._stored.replaced_from(new[0].index)
         compared = message.previous_index + len(message.entries)
-        self.commit = max(self.commit, self.compared_commit(message.commit, compared))
-        self._promise(source, AppendReply(self.term, message.round, compared, 0, 0))
+        if (commit := self.compared_commit(message.commit, compared)) > self.commit:
+            self.commit = commit
+        if message.entries or message.round:
+            self._promise(source, AppendReply(self.term, message.round, compared, 0, 0))
 
     def _promise(self, source: int, reply: AppendReply) -> None:
         """Acknowledge entries: at once if they are on the disk, otherwise as soon as they are."""
@@ -397,4 +397,4 @@ class Raft:
 
     def compared_commit(self, commit: int, compared: int) -> int:
         """Return up to where a follower can apply: what follows in its log may not be the leader's (§3.5)."""
-        return min(commit, compared)
+        return commit if commit < compared else compared

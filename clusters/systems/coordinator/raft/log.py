@@ -48,7 +48,8 @@ class Log:
 
     def between(self, after: int, last: int) -> Sequence[Entry]:
         """Return the entries with `after` < index <= `last`, as far as they exist."""
-        return self._entries[max(0, after - self.base) : max(0, last - self.base)]
+        base = self.base
+        return self._entries[after - base if after > base else 0 : last - base if last > base else 0]
 
     def add(self, entry: Entry) -> None:
         """Add an entry of this node as the leader."""
@@ -61,7 +62,7 @@ class Log:
         An entry that is there already changes nothing: the message may be late, and newer entries may follow.
         """
         for position, entry in enumerate(entries):
-            if not self.matches(entry.index, entry.term):
+            if entry.index > self.last or not self.matches(entry.index, entry.term):
                 self.replace(entries[position:])
                 return entries[position:]
         return ()

@@ -45,6 +45,11 @@ class Configuration:
         """The members whose votes and disks count."""
         return frozenset(number for number, member in self.members.items() if member.role == VOTER)
 
+    @cached_property
+    def former(self) -> frozenset[int]:
+        """The ids of those that were members, and are none any more."""
+        return frozenset(range(1, self.last_id + 1)).difference(self.members)
+
     def after(self, change: Change) -> Configuration:
         """Return the configuration after a change; this one if the change is not possible."""
         name, *arguments = change
@@ -66,10 +71,6 @@ class Configuration:
 
     def _promote(self, number: int) -> Configuration:
         return Configuration(self.last_id, {**self.members, number: self.members[number]._replace(role=VOTER)})
-
-    def had(self, number: int) -> bool:
-        """Say whether this was a member, and is none any more."""
-        return number <= self.last_id and number not in self.members
 
     def encode(self) -> bytes:
         """Return the data of an entry. Nothing else that is in the log begins with a brace."""
@@ -135,11 +136,7 @@ class Members:
     @property
     def may_lead(self) -> bool:
         """Whether this node can be elected. While its removal is not committed, the others may need it (§4.2.2)."""
-        return self.has_vote(self._me) or self.now.had(self._me)
-
-    def are_without_me(self, commit: int) -> bool:
-        """Say whether the removal of this node is committed."""
-        return self.committed(commit).had(self._me)
+        return self.has_vote(self._me) or self._me in self.now.former
 
     def committed(self, commit: int) -> Configuration:
         """Return the newest configuration that is committed up to this index."""

@@ -79,7 +79,8 @@ class Append(NamedTuple):
 
     Attributes:
         term: of the leader.
-        round: the leader's newest round of heartbeats. The answer repeats it (§6.4).
+        round: the leader's newest round of heartbeats. The answer repeats it (§6.4). Without entries, 0 means that
+            the leader only tells what is committed, and needs no answer.
         previous_index, previous_term: of the entry before the first one.
         commit: everything up to this index is committed.
         entries: in the order of their indexes.
@@ -133,3 +134,8 @@ class TakeOver(NamedTuple):
 
 
 Message = Append | AppendReply | VoteRequest | VoteReply | Install | TakeOver
+
+
+def tells_its_term(message: Message) -> bool:
+    """Say whether a node follows a newer term in this message at once. In a vote, the term may be only on trial."""
+    return not (isinstance(message, VoteRequest) or (isinstance(message, VoteReply) and message.is_granted))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from operator import attrgetter
 from typing import Final
 
 from kingslayer.clusters.systems.coordinator.raft.log import Log
@@ -12,6 +14,9 @@ ENTRIES_MAX: Final = 1024
 """How many entries one message has at most."""
 UNANSWERED_MAX: Final = 4096
 """A follower that has not answered for so many entries gets no more for the moment."""
+
+_MATCH: Final[Callable[[Progress], int]] = attrgetter("match")
+_ROUND: Final[Callable[[Progress], int]] = attrgetter("round")
 
 
 class Progress:
@@ -92,7 +97,7 @@ class Replication:
         self._me = me
         self._term = term
         self._log = log
-        self._before = log.last
+        self._before = self._last_at_heartbeat = log.last
         self.configure(configuration)
 
     def configure(self, configuration: Configuration) -> None:
@@ -101,14 +106,31 @@ class Replication:
         for member in configuration.members:
             self.nodes.setdefault(member, Progress(self._log.last + 1))
         self._counted = self.counted()
+        self._other_voters = sorted(configuration.voters - {self._me})
         self._majority = len(configuration.voters) // 2 + 1
 
-    def heartbeat(self, member: int, commit: int) -> Append:
-        """Tell a follower what is committed. The message refers to an entry that the follower has for certain."""
+    def heartbeat(self, member: int, commit: int, number: int) -> Append:
+        """Tell a follower what is committed. The message refers to an entry that the follower has for certain.
+
+        Args:
+            member: the follower.
+            commit: the leader's commit index.
+            number: of the round; 0 if the follower need not answer.
+        """
         node = self.nodes[member]
-        node.told = min(commit, node.match)
+        node.told = commit if commit < node.match else node.match
         known = node.match if node.match >= self._log.base else 0  # all logs match before the first entry
-        return self._append(known, known, commit)
+        return Append(self._term, number, known, self._log.term(known) or 0, commit, ())
+
+    def idle(self, members: list[int]) -> list[int]:
+        """Return the members that need a heartbeat: they have stored no entry that was added since the last call."""
+        before, self._last_at_heartbeat = self._last_at_heartbeat, self._log.last
+        return [member for member in members if self.nodes[member].match <= before]
+
+    def quickest(self) -> list[int]:
+        """Return the voters that answered the newest rounds: just enough to make a majority with this leader."""
+        voters = sorted(self._other_voters, key=lambda member: -self.nodes[member].round)
+        return voters[: self._majority - (self._me in self._configuration.voters)]
 
     def next_message(self, member: int, commit: int, snapshot: Snapshot | None) -> Append | Install | None:
         """Return the next entries for a follower, which need not be on the leader's disk before (§10.2.1).
@@ -117,20 +139,17 @@ class Replication:
         """
         node = self.nodes[member]
         if node.next > self._log.last or not node.can_send:
-            return self.heartbeat(member, commit) if node.told < commit and node.told < node.match else None
+            return self.heartbeat(member, commit, 0) if node.told < commit and node.told < node.match else None
         if node.next <= self._log.base and snapshot is not None:
             node.sends_snapshot(snapshot.index)
             return Install(self._term, *snapshot)
-        message = self._append(node.next - 1, node.next - 1 + ENTRIES_MAX, commit)
+        previous = node.next - 1
+        entries = self._log.between(previous, previous + ENTRIES_MAX)
         node.told = commit
         if node.is_probing:
             node.is_waiting = True
         else:
-            node.next += len(message.entries)
-        return message
-
-    def _append(self, previous: int, last: int, commit: int) -> Append:
-        entries = self._log.between(previous, last) if previous < last else ()
+            node.next += len(entries)
         return Append(self._term, self.nodes[self._me].round, previous, self._log.term(previous) or 0, commit, entries)
 
     def on_reply(self, source: int, reply: AppendReply) -> None:
@@ -154,8 +173,7 @@ class Replication:
 
     def most_advanced(self) -> int | None:
         """Return the best successor: the other voter with the longest log; None if there is no other."""
-        others = self._configuration.voters - {self._me}
-        return max(others, key=lambda member: self.nodes[member].match, default=None)
+        return max(self._other_voters, key=lambda member: self.nodes[member].match, default=None)
 
     def committed(self, term: int) -> int:
         """Return the index up to which the log is committed, as far as this term's leader can tell.
@@ -167,11 +185,11 @@ class Replication:
 
     def stored_by_majority(self) -> int:
         """Return the last index that a majority has stored."""
-        return self._reached_by_majority([node.match for node in self._counted])
+        return sorted(map(_MATCH, self._counted))[-self._majority]
 
     def answered_by_majority(self) -> int:
         """Return the newest round of heartbeats that a majority has answered (§6.4)."""
-        return self._reached_by_majority([node.round for node in self._counted])
+        return sorted(map(_ROUND, self._counted))[-self._majority]
 
     def heard_from_majority(self) -> bool:
         """Say whether a majority answered since the last call (§6.2)."""
@@ -183,7 +201,3 @@ class Replication:
     def counted(self) -> list[Progress]:
         """Return the nodes that count for a majority. A leader that has removed itself does not (§4.2.2)."""
         return [self.nodes[member] for member in self._configuration.voters]
-
-    def _reached_by_majority(self, numbers: list[int]) -> int:
-        numbers.sort()
-        return numbers[-self._majority]

@@ -20,9 +20,12 @@ class Stored:
 
     def written(self) -> None:
         """Note that the oldest write is on the disk."""
-        self.last = max(self.last, self._writing.pop(0))
+        if (last := self._writing.pop(0)) > self.last:
+            self.last = last
 
     def replaced_from(self, index: int) -> None:
         """Note that this entry and all after it are not on the disk any more, nor in what is being written."""
-        self.last = min(self.last, index - 1)
-        self._writing = [min(last, index - 1) for last in self._writing]
+        if self.last >= index:
+            self.last = index - 1
+        if self._writing:
+            self._writing = [min(last, index - 1) for last in self._writing]

@@ -67,7 +67,7 @@ class Zombies(_Past):
     """Sometimes a member that has left comes back with the next change."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        left = {number: one for past in self.past for number, one in past.members.items() if old.had(number)}
+        left = {number: one for past in self.past for number, one in past.members.items() if number in old.former}
         return Configuration(new.last_id, {**new.members, **left})
 
 
@@ -82,7 +82,7 @@ class ReusedId(_Past):
     """Sometimes a new member gets the id of the last one."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        return Configuration(new.last_id - 1, new.members) if new.had(new.last_id) else new
+        return Configuration(new.last_id - 1, new.members) if new.last_id in new.former else new
 
 
 class TornList(_Past):

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 from contextlib import suppress
+from itertools import count
 from random import Random
 from typing import Any, cast
 
@@ -213,13 +214,14 @@ class Alone:
         self.server = Server(self.replica, secret, lambda: None)
         while self.replica.raft.leader is None:
             self.replica.tick()
-            self.replica.stored(self.replica.turn(0))
+            self.replica.stored(self.replica.turn(lambda: 0))
         self.work()
 
     def work(self) -> None:
         """Do all that is to be done."""
-        for now in range(10):
-            turn = self.replica.turn(now)
+        now_us = count().__next__
+        for _ in range(10):
+            turn = self.replica.turn(now_us)
             for client, result in turn.answers:
                 cast(Connection, client).answer(result)
             self.server.tell(turn.changes or ())

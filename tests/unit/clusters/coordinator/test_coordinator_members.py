@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import count
 from typing import Any
 
 from kingslayer.clusters.systems.coordinator.node.api import handle
@@ -16,8 +17,9 @@ def answers(alone: Alone, *requests: Request) -> list[tuple[int, Any]]:
     found: dict[int, tuple[int, Any]] = {}
     for client, (method, target, body) in enumerate(requests):
         assert handle(alone.replica, client, method, target, json.dumps(body).encode()) is None
-    for now in range(20):
-        turn = alone.replica.turn(now)
+    now_us = count().__next__
+    for _ in range(20):
+        turn = alone.replica.turn(now_us)
         alone.replica.stored(turn)
         found |= {client: (result.status, json.loads(result.body).get("id")) for client, result in turn.answers}  # type: ignore[misc]
     return [found[client] for client in range(len(requests))]

@@ -21,7 +21,7 @@ from kingslayer.clusters.systems.coordinator.node.messages import (
     Refusal,
 )
 from kingslayer.clusters.systems.coordinator.node.peers import HELLO_BYTES_MAX, Identity, Peers, Receiver
-from kingslayer.clusters.systems.coordinator.node.wire import LENGTH, MalformedError, PeerMessage, frame, message
+from kingslayer.clusters.systems.coordinator.node.wire import MalformedError, PeerMessage, frame, take_message
 from kingslayer.clusters.systems.coordinator.raft.members import Member
 from kingslayer.clusters.systems.coordinator.raft.messages import (
     Append,
@@ -32,7 +32,7 @@ from kingslayer.clusters.systems.coordinator.raft.messages import (
     VoteRequest,
 )
 
-numbers = st.integers(0, 2**63 - 1)
+numbers = st.integers(0, 2**64 - 1)
 KINDS: Mapping[type[Any], int] = {
     VoteRequest: 5, VoteReply: 3, AppendReply: 5, TakeOver: 1, Refusal: 3, ReadRequest: 2, ReadReply: 3,
     Greeting: 1, Farewell: 1,
@@ -54,9 +54,10 @@ messages = simple | forwards | appends
 @given(messages)
 def test_a_message_arrives_as_it_was_sent(sent: PeerMessage) -> None:
     """Each kind, with any numbers and data."""
-    data = frame(sent)
-    assert LENGTH.unpack_from(data) == (len(data) - LENGTH.size,)
-    assert message(data[LENGTH.size :]) == sent
+    data = bytearray(frame(sent) + b"more")
+    assert take_message(data[:-5]) is None
+    assert take_message(data) == sent
+    assert data == b"more"
 
 
 @given(st.binary(max_size=100) | st.tuples(messages, st.integers(0), st.integers(1, 255)))
@@ -64,11 +65,11 @@ def test_any_bytes_are_a_message_or_refused(drawn: Any) -> None:
     """Random bytes, and messages with one wrong byte."""
     if isinstance(drawn, tuple):
         sent, at, change = drawn
-        body = bytearray(frame(sent)[LENGTH.size :])
+        body = bytearray(frame(sent))
         body[at % len(body)] ^= change
         drawn = bytes(body)
     try:
-        found = message(drawn)
+        found = take_message(bytearray(drawn))
     except MalformedError:
         return
     if isinstance(found, Append):
@@ -82,7 +83,7 @@ def test_long_entries_go_in_several_messages(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(wire, "ENTRIES_BYTES_MAX", 1000)
     entries = [Entry(1, index, bytes(700)) for index in range(1, 6)]
     for first, expected in ((0, entries[:2]), (4, entries[4:])):
-        found = message(frame(Append(1, 1, first, 1, 0, entries[first:]))[LENGTH.size :])
+        found = take_message(bytearray(frame(Append(1, 1, first, 1, 0, entries[first:]))))
         assert isinstance(found, Append)
         assert list(found.entries) == expected
 
@@ -141,7 +142,7 @@ def test_a_member_is_heard() -> None:
     ("line", "reason"),
     [
         (hello(cluster="two"), "it has the cluster 'two', and not 'one'"),
-        (hello(version=1), "it has the version 1, and not 3"),
+        (hello(version=1), "it has the version 1, and not 4"),
         (hello(founders="127.0.0.1:1"), "it was started with the members '127.0.0.1:1', and not"),
         (hello(target=3), "it looks for node 3, and this is node 1"),
         (hello(secret="guess"), "it has another secret"),

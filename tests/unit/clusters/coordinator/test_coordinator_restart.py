@@ -14,7 +14,7 @@ def work(replica: Replica) -> Replica:
     """Let the only voter of a cluster do all that it has to."""
     for _ in range(100):
         replica.tick()
-        replica.stored(replica.turn(0))
+        replica.stored(replica.turn(lambda: 0))
     return replica
 
 
@@ -28,7 +28,7 @@ def test_a_member_that_has_left_is_not_added_again() -> None:
     node = started(Saved(Vote(), [], None))
     node.write("client", ["member", "add", "127.0.0.1:2", LEARNER])
     while node.state.members.next_change is None:
-        node.stored(node.turn(0))
+        node.stored(node.turn(lambda: 0))
     node.raft.compact(node.state.dump(), 0)
     work(node).write("client", ["member", "remove", 2])
     raft = work(node).raft

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.node import peers
+from kingslayer.clusters.systems.coordinator.node import peers, wire
 from kingslayer.clusters.systems.coordinator.node.messages import Forward
 from kingslayer.clusters.systems.coordinator.node.wire import PIECE_BYTES, PeerMessage
 from kingslayer.clusters.systems.coordinator.raft.messages import Install
@@ -18,7 +18,7 @@ LARGE = 500 * PIECE_BYTES + 1
 @pytest.mark.parametrize("size", [0, 2 * PIECE_BYTES, LARGE])
 def test_a_snapshot_arrives_whole_in_small_frames(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The sender holds no copy of it, nothing overtakes it, and the connection serves the next one, too."""
-    monkeypatch.setattr(peers, "FRAME_BYTES_MAX", PIECE_BYTES + 100)
+    monkeypatch.setattr(wire, "FRAME_BYTES_MAX", PIECE_BYTES + 100)
     snapshot = Install(3, 9, 2, Random(1).randbytes(size))
     one, two = (peers.Identity("c", node, "127.0.0.1:1", "", "") for node in (1, 2))
 
