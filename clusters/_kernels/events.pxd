@@ -32,5 +32,12 @@ cdef class Gate:
 @cython.final
 cdef class Pipe:
     cdef Agenda _agenda
-    cdef object _link, _when_open, _held
+    cdef object _link, _when_open, _context, _held
+    cdef public object writer, reader, receive
+    cdef readonly long long sent, arrived
+    cdef public bint is_closed, is_refused, is_timed
+    cdef bint _is_full
     cdef double _latest_s
+
+    cpdef send(self, what, size=*)
+    cdef _take(self, what)

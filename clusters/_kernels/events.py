@@ -6,7 +6,7 @@ events.pxd.
 
 from __future__ import annotations
 
-from asyncio import CancelledError
+from asyncio import CancelledError, Future
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
@@ -19,6 +19,9 @@ OWNER: ContextVar[Any] = ContextVar("simulated process", default=None)
 ROUNDS = 100
 """`Agenda.work` returns after so many rounds, so that the event loop can look for signals."""
 
+BUFFER_BYTES_MAX = 1 << 16
+"""A writer is asked to pause when more than this has not arrived yet."""
+
 
 class Call:
     """A call that is due at the time `at_s`, or at once if that is None. It is its own handle, as asyncio needs one."""
@@ -30,6 +33,10 @@ class Call:
 
     def make(self) -> Any:
         """Make the call, in its context."""
+        if not self.args:  # the compiled form is much faster without a star
+            return self.context.run(self.callback)
+        if len(self.args) == 1:
+            return self.context.run(self.callback, self.args[0])
         return self.context.run(self.callback, *self.args)
 
     def cancel(self) -> None:
@@ -69,6 +76,15 @@ class Agenda:
     def time(self) -> float:
         return self.now_s
 
+    def time_ns(self) -> int:
+        return round(self.now_s * 1e9)
+
+    def get_debug(self) -> bool:
+        return False  # asyncio's checks need its own handles
+
+    def create_future(self) -> Future[Any]:
+        return Future(loop=self)  # type: ignore[arg-type]
+
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
         return self.add(Call(callback, args, copy_context() if context is None else context, None))
 
@@ -89,7 +105,7 @@ class Agenda:
     def soon_after(self, time_s: float, steps: float = 2) -> float:
         """Return one of the next steps after a time, most often the first."""
         drawn: float = self._draw()
-        return (int(time_s / self._step_s + 0.5) + 1 + int(drawn**4 * steps)) * self._step_s
+        return (int(time_s / self._step_s + 0.5) + 1 + int(drawn * drawn * drawn * drawn * steps)) * self._step_s
 
     def work(self) -> None:
         """Make the calls of up to ROUNDS rounds."""
@@ -174,10 +190,6 @@ class Gate:
         """Take the error of a call."""
         raise NotImplementedError
 
-    def call(self, callback: Callable[..., Any], *args: Any) -> None:
-        """Call something in the process, at once if it runs."""
-        self.run(Call(callback, args, self.context, None))
-
     def stop(self) -> None:
         """Make no more calls. Each `stop` needs its own `resume`."""
         self._stops += 1
@@ -206,36 +218,81 @@ class Pipe:
         agenda: of the simulation.
         link: see backends/simulated/packets.py.
         when_open: takes a function, and calls it some time after the link was opened again.
+        gate: of the process that reads; None for the harness.
+
+    Attributes:
+        writer, reader: its ends, see backends/simulated/tcp.py. They handle all that is rare.
+        sent, arrived: numbers of bytes.
+        is_closed: the writer is closing, and can write nothing more.
+        is_refused: the reader is closing, and answers data with a reset.
+        is_timed: the writer wants to know of the next write, to look later whether it has arrived.
+        receive: gives data to the reader's protocol; None while the reader must handle them itself.
     """
 
-    def __init__(self, agenda: Agenda, link: Any, when_open: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(self, agenda: Agenda, link: Any, when_open: Callable[[Any], None], gate: Gate | None) -> None:
         self._agenda, self._link, self._when_open = agenda, link, when_open
+        self._context = agenda.nobody if gate is None else gate.context
+        self.writer: Any = None
+        self.reader: Any = None
+        self.receive: Any = None
+        self.sent = self.arrived = 0
+        self.is_closed = self.is_refused = self.is_timed = self._is_full = False
         self._latest_s = 0.0
-        self._held: deque[tuple[Callable[[Any], None], Any]] = deque()
+        self._held: deque[Any] = deque()
 
     @property
-    def is_open(self) -> bool:
-        return not self._link.is_cut
+    def is_cut(self) -> bool:
+        return bool(self._link.is_cut)
 
-    def send(self, receive: Callable[[Any], None], what: Any, size: int = 0) -> None:
-        """Let something of `size` bytes arrive at the other end, which calls `receive(what)`."""
+    def is_closing(self) -> bool:
+        return self.is_closed
+
+    def write(self, data: Any) -> None:
+        """Send bytes."""
+        if self.is_closed or not data:
+            return
+        self.sent += len(data)
+        self.send(bytes(data), len(data))
+        if self.is_timed:
+            self.writer.check_later()
+        if not self._is_full and self.sent - self.arrived > BUFFER_BYTES_MAX:
+            self._is_full = True
+            self.writer.pause_writer()
+
+    def send(self, what: Any, size: Any = 0) -> Any:
+        """Let `size` bytes arrive at the other end, or a function that is called there."""
         agenda: Agenda = self._agenda
         at_s: float = self._link.tcp_arrival_s(agenda.now_s, size) if self._link.effects else agenda.now_s
         self._latest_s = max(self._latest_s, agenda.soon_after(at_s))
-        agenda.add(Call(self._arrive, (receive, what), agenda.nobody, self._latest_s))
+        agenda.add(Call(self._arrive, (what,), agenda.nobody, self._latest_s))
 
-    def _arrive(self, receive: Callable[[Any], None], what: Any) -> None:
+    def _arrive(self, what: Any) -> None:
         if self._held:
-            self._held.append((receive, what))
+            self._held.append(what)
         elif self._link.is_cut:
-            self._held.append((receive, what))
+            self._held.append(what)
             self._when_open(self._send_again)
         else:
-            receive(what)
+            self._take(what)
 
     def _send_again(self) -> None:
-        while self._held and self.is_open:
-            receive, what = self._held.popleft()
-            receive(what)
+        while self._held and not self._link.is_cut:
+            self._take(self._held.popleft())
         if self._held:
             self._when_open(self._send_again)
+
+    def _take(self, what: Any) -> Any:
+        if type(what) is not bytes:
+            what()
+            return
+        self.arrived += len(what)
+        if self._is_full and self.sent - self.arrived < BUFFER_BYTES_MAX // 4:
+            self._is_full = False
+            self.writer.resume_writer()
+        if self.is_refused:
+            self.reader.send_reset()
+        else:  # in the next round, like the results of threads: a program handles all that is ready at once
+            self._agenda.add(Call(self._read, (what,), self._context, None))
+
+    def _read(self, data: bytes) -> None:
+        (self.reader.read if self.receive is None else self.receive)(data)

@@ -10,14 +10,15 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import cache
+from functools import cache, partial
 from threading import Thread, get_ident
 from typing import Any, Final
 
+from kingslayer.clusters._kernels.events import Agenda
 from kingslayer.clusters.backends.simulated import files
 from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
-from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.clusters.backends.simulated.process import PROCESS
 
 FORBIDDEN: Final = frozenset(
     (
@@ -33,26 +34,19 @@ FORBIDDEN: Final = frozenset(
     )
 )
 """Events of sys.audit that would leave the simulation."""
+CLOCKS: Final = [name + unit for name in ("time", "monotonic", "perf_counter", "clock_gettime") for unit in ("", "_ns")]
 COLLECT_EVERY: Final = 50_000
 """New objects from one collection of garbage to the next. Python's default costs a simulation much time."""
 
 
-def _clocks() -> Iterator[tuple[Any, str, Replacement]]:
-    def by_number(process: Process, _: Any, which: int) -> float:
-        return process.clock.show_s("realtime" if which == time.CLOCK_REALTIME else "monotonic")
-
-    for name, clock in (("time", "realtime"), ("monotonic", "monotonic"), ("perf_counter", "monotonic")):
-        yield time, name, lambda process, _, clock=clock: process.clock.show_s(clock)
-        yield time, f"{name}_ns", lambda process, _, clock=clock: round(process.clock.show_s(clock) * 1e9)
-    yield time, "clock_gettime", by_number
-    yield time, "clock_gettime_ns", lambda *args: round(by_number(*args) * 1e9)
+def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
     for name in ("localtime", "gmtime"):
         yield time, name, lambda _, real, at=None: real(time.time() if at is None else at)
     yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())
 
 
 _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
-    *_clocks(),
+    *_calendars(),
     *files.REPLACEMENTS,
     (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})")),
     (Thread, "start", lambda process, *_: process.refuse("Thread.start()")),  # not every Python audits it
@@ -73,9 +67,18 @@ def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callabl
     return call
 
 
-def _in_this_thread(real: Callable[..., Any], read: Callable[[], float]) -> Callable[..., Any]:
-    thread = get_ident()
-    return lambda *args: read() if get_ident() == thread else real(*args)
+def _clock(name: str, real: Callable[..., Any], of_harness: Callable[[], float] | None) -> Callable[..., float]:
+    """Return what replaces a clock of the module `time`. The harness's other threads keep the real one."""
+    thread, is_ns = get_ident(), name.endswith("_ns")
+    kind = time.CLOCK_REALTIME if name.startswith("time") else time.CLOCK_MONOTONIC
+
+    def read(*number: int) -> float:
+        if (process := PROCESS.get()) is None:
+            return of_harness() if of_harness and get_ident() == thread else real(*number)
+        shown_s = process.clock.show_s("realtime" if time.CLOCK_REALTIME in (number or (kind,)) else "monotonic")
+        return round(shown_s * 1e9) if is_ns else shown_s
+
+    return read
 
 
 class _Output:
@@ -96,7 +99,7 @@ class _Output:
 
 
 @contextmanager
-def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float, seed: object) -> Iterator[None]:
+def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]:
     """Inside the block, give the harness in this thread virtual time, and simulated processes their own machines.
 
     Args:
@@ -108,7 +111,7 @@ def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float, seed: object
     of_harness: dict[str, Callable[[], float]] = {
         "monotonic": lambda: loop.time() + zero_s,
         "monotonic_ns": lambda: round((loop.time() + zero_s) * 1e9),
-        "clock_gettime_ns": lambda: round(loop.time() * 1e9),  # the history's clock must not depend on real time
+        "clock_gettime_ns": loop.time_ns,  # the history's clock must not depend on real time
         "time": lambda: loop.time() + EPOCH_S,
         "time_ns": lambda: round((loop.time() + EPOCH_S) * 1e9),
     }
@@ -118,8 +121,8 @@ def simulated_calls(loop: asyncio.AbstractEventLoop, zero_s: float, seed: object
             stack.callback(setattr, module, name, getattr(module, name))
             setattr(module, name, wrap(getattr(module, name), *args))
 
-        for name, read in of_harness.items():
-            replace(time, name, _in_this_thread, read)
+        for name in CLOCKS:
+            replace(time, name, partial(_clock, name), of_harness.get(name))
         for module, name, replacement in _OF_PROCESSES:
             replace(module, name, _in_processes, replacement)
         for name in ("stdout", "stderr"):

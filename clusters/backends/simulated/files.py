@@ -9,7 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from kingslayer.clusters.backends.simulated.process import File, Process
+from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.clusters.backends.simulated.storage import File
 
 Replacement = Callable[..., Any]
 """Takes the process, the real function, and its arguments."""
@@ -38,6 +39,8 @@ def _open_object(
     process: Process, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
+    if isinstance(file, int):
+        process.files.pop(file, None)  # the file object may close it
     if not set(mode) & set("wax+"):
         process.handles.add(opened := real(file, mode, buffering, encoding, errors, newline, closefd, opener))
         return opened
@@ -47,7 +50,7 @@ def _open_object(
     raw.process = process
     process.opened[raw] = None
     if "w" in mode and not isinstance(file, int):
-        process.storage.flush(raw.fileno())  # it is empty now, and a power cut leaves it so
+        process.storage.flush(File(raw.fileno()))  # it is empty now, and a power cut leaves it so
     if not buffering:
         return raw
     buffered = io.BufferedRandom(raw) if "+" in mode else io.BufferedWriter(raw)
@@ -59,10 +62,23 @@ def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **opti
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
         _require_absolute(process, "os.open", path)
     descriptor: int = real(path, flags, *args, **options)
-    process.opened[File(descriptor)] = None
+    file = process.files[descriptor] = File(descriptor)
+    process.opened[file] = None
     if flags & os.O_TRUNC:
-        process.storage.flush(descriptor)
+        process.storage.flush(file)
     return descriptor
+
+
+def _close(process: Process, real: Any, descriptor: int) -> None:
+    _require_alive(process)
+    if (file := process.files.pop(descriptor, None)) is not None:
+        del process.opened[file]
+    real(descriptor)
+
+
+def _duplicate(process: Process, real: Any, fd: int, fd2: int, inheritable: bool = True) -> int:
+    process.files.pop(fd2, None)
+    return int(real(fd, fd2, inheritable))
 
 
 def _connect(process: Process, real: Any, database: Any, *args: Any, **options: Any) -> Any:
@@ -80,19 +96,20 @@ def _write(process: Process, real: Any, descriptor: int, data: Any, *at: int) ->
         process.log(bytes(data).decode(errors="replace"))
         return len(data)
     _require_alive(process)
-    process.storage.will_write(descriptor, memoryview(data).nbytes, *at)
+    process.storage.will_write(process.files.get(descriptor) or File(descriptor), memoryview(data).nbytes, *at)
     return int(real(descriptor, data, *at))
 
 
 def _truncate(process: Process, real: Any, descriptor: int, size: int) -> None:
     _require_alive(process)
-    process.storage.will_write(descriptor, None, size)
+    process.storage.will_write(File(descriptor), None, size)
     real(descriptor, size)
 
 
 def _flush(process: Process, _: Any, file: Any) -> None:
     _require_alive(process)
-    process.storage.flush(file if isinstance(file, int) else file.fileno())
+    descriptor = file if isinstance(file, int) else file.fileno()
+    process.storage.flush(process.files.get(descriptor) or File(descriptor))
     process.wait_for_disk()
 
 
@@ -117,13 +134,15 @@ REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (builtins, "open", _open_object),
     (io, "open", _open_object),
     (os, "open", _open),
+    (os, "close", _close),
+    (os, "dup2", _duplicate),
     (os, "write", _write),
     (os, "pwrite", _write),
     (os, "ftruncate", _truncate),
     (os, "fsync", _flush),
     (os, "fdatasync", _flush),
     (os, "sync", lambda process, _: process.storage.flush_all()),
-    *((os, name, _while_alive) for name in ("close", "rename", "replace", "remove", "unlink")),
+    *((os, name, _while_alive) for name in ("rename", "replace", "remove", "unlink")),
 ]
 
 with suppress(ImportError):  # Python can be built without SQLite

@@ -8,10 +8,8 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime
-from os import close  # the real one, also while calls.py replaces it
 from random import Random
 from types import FrameType
 from typing import Any, Final, NoReturn, Protocol
@@ -20,7 +18,7 @@ from weakref import WeakSet
 from kingslayer.clusters._kernels.events import OWNER, Agenda, Call, Gate
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
-from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.clusters.backends.simulated.storage import File, Storage
 from kingslayer.errors import place_of_frame
 
 PROCESS: Final[ContextVar[Process | None]] = OWNER
@@ -75,6 +73,7 @@ class Process(Gate):
     Attributes:
         is_in_thread: the code that runs now stands for another thread.
         opened: its connections, and the files that it writes.
+        files: by descriptor, those from `os.open` that are certainly still open. It saves system calls.
         handles: its other files and its databases. They may hold locks, and close themselves if it drops them.
         tasks: its tasks that have not ended.
         listening: by port, what listens there.
@@ -89,6 +88,7 @@ class Process(Gate):
         self._modules: OwnModules | None = None
         self.handles: WeakSet[Opened] = WeakSet()
         self.opened: dict[Opened, None] = {}  # in their order, so that a run replays exactly
+        self.files: dict[int, File] = {}
         self.listening: dict[int, Any] = {}
         self.handlers: dict[int, Callable[[], object]] = {}
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
@@ -202,21 +202,3 @@ class Process(Gate):
         self.opened.clear()
         for task in [*self.tasks]:
             task.cancel()
-
-
-class File:
-    """A file that a process has opened. The process may have closed it, and its number may belong to another one."""
-
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-        self._identity = self._look()
-
-    def close(self) -> None:
-        """Close it, if it is still open."""
-        with suppress(OSError):
-            if self._look() == self._identity:
-                close(self._descriptor)
-
-    def _look(self) -> tuple[int, int]:
-        found = os.fstat(self._descriptor)
-        return found.st_dev, found.st_ino

@@ -9,14 +9,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 from types import SimpleNamespace
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from kingslayer.clusters._kernels.events import Agenda, Pipe
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
-BUFFER_BYTES_MAX: Final = 1 << 16
-"""A program is asked to pause when more than this has not arrived yet."""
+Address = tuple[str, int]
 
 
 class Links(Protocol):
@@ -31,7 +30,7 @@ class Links(Protocol):
         """Call something once, as soon as a link or a machine has changed."""
 
 
-def _pipe(loop: Agenda, links: Links, source: str, target: str) -> Pipe:
+def _pipe(loop: Agenda, links: Links, source: str, target: str, reader: Process | None) -> Pipe:
     link = links.links[source, target]
 
     def when_open(send_again: Callable[[], None]) -> None:
@@ -40,7 +39,7 @@ def _pipe(loop: Agenda, links: Links, source: str, target: str) -> Pipe:
         else:
             loop.outside(loop.time() + links.random.uniform(0, AGAIN_S), send_again)
 
-    return Pipe(loop, link, when_open)
+    return Pipe(loop, link, when_open, reader)
 
 
 class End(asyncio.Transport):
@@ -49,138 +48,142 @@ class End(asyncio.Transport):
     Args:
         loop: of the simulation.
         process: whose end it is; None for the harness.
-        own, other: addresses and ports of both ends.
-        out: to the other end.
+        addresses: the own address and port, and those of the other end.
+        out, incoming: the pipes to the other end, and from it.
     """
 
     def __init__(
-        self, loop: Agenda, process: Process | None, own: tuple[str, int], other: tuple[str, int], out: Pipe
+        self, loop: Agenda, process: Process | None, addresses: tuple[Address, Address], out: Pipe, incoming: Pipe
     ) -> None:
-        super().__init__({"sockname": own, "peername": other, "socket": _Socket(self)})
-        self._loop, self._process, self.out = loop, process, out
-        self.peer: End
-        self.silence_s = 0.0
+        super().__init__({"sockname": addresses[0], "peername": addresses[1], "socket": _Socket(self)})
+        self._loop, self._process, self._out, self._in = loop, process, out, incoming
+        out.writer = incoming.reader = self
+        self.write, self.is_closing = out.write, out.is_closing  # type: ignore[method-assign]  # compiled, for speed
+        self._silence_s = 0.0
         self._protocol: Any = None
-        self._is_closing = self._is_lost = self._is_paused = self._asked_to_pause = self._is_checked = False
-        self._sent = self._arrived = 0
+        self._is_lost = self._is_paused = False
         self._unread: deque[bytes] = deque()
         if process is not None:
             process.opened[self] = None
 
     def begin(self, protocol: Any) -> None:
         """Connect a protocol to this end."""
-        self._protocol = protocol
+        self.set_protocol(protocol)
         protocol.connection_made(self)
 
     # What the program calls
 
-    def write(self, data: Any) -> None:
-        if self._is_closing or not data:
-            return
-        self._sent += len(data)
-        self.out.send(self.peer.receive, bytes(data), len(data))
-        if self.silence_s and not self._is_checked:
-            self._is_checked = True
-            self._loop.outside(self._loop.time() + self.silence_s, self._check_arrival, self._sent)
-        if self._sent - self._arrived > BUFFER_BYTES_MAX and not self._asked_to_pause:
-            self._asked_to_pause = True
-            self._protocol.pause_writing()
-
     def write_eof(self) -> None:
-        self.out.send(self.peer.receive_end, None)
+        self._out.send(self._out.reader.receive_end)
 
     def can_write_eof(self) -> bool:
         return True
 
     def close(self) -> None:
-        if not self._is_closing:
-            self._is_closing = True
-            self.out.send(self.peer.receive_end, None)
+        if not self.is_closing():
+            self._out.is_closed = self._in.is_refused = True
+            self.write_eof()
             self._loop.call_soon(self.lose, None)
 
     def abort(self) -> None:
         if not self._is_lost:
-            self._is_closing = True
-            self.out.send(self.peer.lose, ConnectionResetError("Connection reset by peer"))
+            self._out.is_closed = self._in.is_refused = True
+            self.send_reset()
             self._loop.call_soon(self.lose, None)
 
-    def is_closing(self) -> bool:
-        return self._is_closing
-
     def get_write_buffer_size(self) -> int:
-        return self._sent - self._arrived
+        return self._out.sent - self._out.arrived
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Do nothing: the limit is always the same."""
 
     def pause_reading(self) -> None:
         self._is_paused = True
+        self._route_data()
 
     def resume_reading(self) -> None:
-        self._is_paused = False
-        while self._unread and not self._is_paused:
-            self._deliver(self._unread.popleft())
+        if self._is_paused:
+            self._is_paused = False
+            self._do(self._read_waiting)  # not at once: a stream resumes first, and only then waits for data
 
     def is_reading(self) -> bool:
         return not self._is_paused
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = protocol
+        self._route_data()
 
     def get_protocol(self) -> asyncio.BaseProtocol:
         return self._protocol  # type: ignore[no-any-return]
 
-    # What the network calls
+    def limit_silence(self, seconds: float) -> None:
+        """Give up from now on if data are not confirmed for so long, as TCP_USER_TIMEOUT does. 0 is no limit."""
+        self._silence_s, self._out.is_timed = seconds, seconds > 0
 
-    def receive(self, data: bytes) -> None:
-        """Take data that have arrived."""
-        self.peer.confirm(len(data))
-        if self._is_closing:
-            self.out.send(self.peer.lose, ConnectionResetError("Connection reset by peer"))
-        elif self._process is None:
-            self._loop.in_process(None, self._read, data)
-        else:
-            self._process.call(self._read, data)
+    # What the pipes call
 
-    def receive_end(self, _: None) -> None:
-        """The other end sends nothing more."""
-        self._do(self._read, b"")
-
-    def confirm(self, count: int) -> None:
-        """So many bytes have arrived at the other end."""
-        self._arrived += count
-        if self._asked_to_pause and self.get_write_buffer_size() < BUFFER_BYTES_MAX // 4:
-            self._asked_to_pause = False
-            self._do(self._protocol.resume_writing)
-
-    def lose(self, error: Exception | None) -> None:
-        """End this side of the connection."""
-        if not self._is_lost:
-            self._is_lost = self._is_closing = True
-            if self._process is not None:
-                self._process.opened.pop(self, None)
-            self._do(lambda: self._protocol.connection_lost(error))
-
-    def _read(self, data: bytes) -> None:
+    def read(self, data: bytes) -> None:
+        """Take data in the process of this end. No data mean that the other end sends nothing more."""
         if self._is_paused or self._unread:
             self._unread.append(data)
         elif not self._is_lost:
             self._deliver(data)
 
+    def receive_end(self) -> None:
+        """The other end sends nothing more."""
+        self._do(self.read, b"")
+
+    def send_reset(self) -> None:
+        """Let the other end fail."""
+        self._out.send(partial(self._out.reader.lose, ConnectionResetError("Connection reset by peer")))
+
+    def pause_writer(self) -> None:
+        """Tell the protocol that too many of its data are under way."""
+        self._protocol.pause_writing()
+
+    def resume_writer(self) -> None:
+        """Tell the protocol that most of its data have arrived."""
+        self._do(self._protocol.resume_writing)
+
+    def check_later(self) -> None:
+        """Look after the limit of silence whether all that was written until now has arrived."""
+        self._out.is_timed = False
+        self._loop.outside(self._loop.time() + self._silence_s, self._check_arrival, self._out.sent)
+
+    def lose(self, error: Exception | None) -> None:
+        """End this side of the connection."""
+        if not self._is_lost:
+            self._is_lost = self._out.is_closed = self._in.is_refused = True
+            self._route_data()
+            if self._process is not None:
+                self._process.opened.pop(self, None)
+            self._do(lambda: self._protocol.connection_lost(error))
+
+    def _read_waiting(self) -> None:
+        while self._unread and not (self._is_paused or self._is_lost):
+            self._deliver(self._unread.popleft())
+        self._route_data()
+
+    def _route_data(self) -> None:
+        """Let data go straight to the protocol, unless `read` must keep or drop them."""
+        is_direct = not (self._is_paused or self._unread or self._is_lost)
+        self._in.receive = getattr(self._protocol, "data_received", None) if is_direct else None
+
     def _deliver(self, data: bytes) -> None:
-        """Give data to the protocol. No data mean that the other end sends nothing more."""
         if data:
             self._protocol.data_received(data)
         elif not self._protocol.eof_received():
             self.close()
 
     def _check_arrival(self, sent: int) -> None:
-        """Give up if data were not confirmed for too long, as TCP_USER_TIMEOUT says."""
-        self._is_checked = self._sent > sent and not self._is_lost
-        if not self._is_lost and (self._arrived < sent or not self.peer.out.is_open):
+        if self._is_lost or not self._silence_s:
+            return
+        if self._out.arrived < sent or self._in.is_cut:
             self.lose(TimeoutError("Connection timed out"))
-        elif self._is_checked:
-            self._loop.outside(self._loop.time() + self.silence_s, self._check_arrival, self._sent)
+        elif self._out.sent > sent:
+            self.check_later()
+        else:
+            self._out.is_timed = True
 
     def _do(self, callback: Callable[..., None], *args: Any) -> None:
         """Call a method of the protocol in its process."""
@@ -196,7 +199,7 @@ class _Socket:
     def setsockopt(self, level: int, option: int, value: int) -> None:
         """Note the limit for unconfirmed data, and ignore all other options."""
         if (level, option) == (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
-            self._end.silence_s = value / 1000
+            self._end.limit_silence(value / 1000)
 
 
 class Server(asyncio.AbstractServer):
@@ -257,9 +260,8 @@ async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: st
     if server is None or accept is None or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
     here, there = (own, next(links.ports)), (ip, port)
-    client_end = End(loop, process, here, there, _pipe(loop, links, own, ip))
-    server_end = End(loop, server, there, here, _pipe(loop, links, ip, own))
-    client_end.peer, server_end.peer = server_end, client_end
+    up, down = _pipe(loop, links, own, ip, server), _pipe(loop, links, ip, own, process)
+    client_end, server_end = End(loop, process, (here, there), up, down), End(loop, server, (there, here), down, up)
     loop.in_process(server, lambda: server_end.begin(accept()))
     protocol = factory()
     client_end.begin(protocol)

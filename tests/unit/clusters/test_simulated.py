@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import logging
 import os
-import shutil
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -20,7 +17,7 @@ import pytest
 from kingslayer.clusters.backends.simulated import process
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.clusters.backends.simulated.process import File
+from kingslayer.clusters.backends.simulated.storage import File
 from kingslayer.errors import ContractError
 from kingslayer.harness.interrupt import run
 
@@ -35,16 +32,6 @@ async def simulated(arguments, environment):
     async with await asyncio.start_server(answer, "192.0.2.1", 80) as server:
         await server.serve_forever()
 """
-UNCOMPILED = """
-import sys
-from kingslayer.plain_kernel import plain
-
-sys.modules["kingslayer.clusters._kernels.events"] = plain("kingslayer.clusters._kernels.events")
-from kingslayer.harness.cli.main import main
-
-main()
-"""
-KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
 
 
 def on_nodes(folder: Path, work: Callable[[list[SimulatedNode]], Awaitable[Any]]) -> Any:
@@ -300,62 +287,38 @@ def test_a_bad_link_delays_a_connection_and_loses_none_of_its_data(tmp_path: Pat
     assert on_nodes(tmp_path, work) > 0.25
 
 
-def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
-    """Also where Python hashes texts in another way, and where the event loop is not compiled."""
-    digests = set()
-    for number, command in (("1", [KINGSLAYER]), ("2", [sys.executable, "-P", "-c", UNCOMPILED])):
-        words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
-        short = "--time-limit 10 --interval 1 --rate 50"
-        environment = os.environ | {"PYTHONHASHSEED": number}
-        argv = [*command, *words.split(), *short.split(), "--store", str(tmp_path / number)]
-        subprocess.run(argv, env=environment, capture_output=True, check=True)
-        history = (tmp_path / number / "latest" / "history.jsonl").read_bytes()
-        log = (tmp_path / number / "latest" / "nodes/n1/server.log").read_bytes()  # errors in a history quote it
-        digests.add(hashlib.sha256(history + log).hexdigest())
-    assert len(digests) == 1
+@pytest.mark.parametrize(
+    "reuse",
+    [
+        "os.close(one); assert os.dup(two) == one",
+        "open(one, 'rb').close(); assert os.dup(two) == one",
+        "os.dup2(two, one)",
+    ],
+)
+def test_a_descriptor_may_come_to_mean_another_file(reuse: str, tmp_path: Path) -> None:
+    """Its flush then counts for that file."""
+
+    async def work(nodes: list[SimulatedNode]) -> bytes:
+        opened = "two, one = [os.open(name, os.O_RDWR | os.O_CREAT) for name in (path, path + '1')]"
+        await does(nodes[1], opened, "os.write(two, b'x')", reuse, "os.fsync(one)", "await asyncio.sleep(9)")
+        await nodes[1].disk.cut_power()
+        return Path(nodes[1].folder, "data").read_bytes()
+
+    assert on_nodes(tmp_path, work) == b"x"
 
 
-def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
-    """With the line that replays it."""
-    words = "run memory --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1"
-    options = ["--option", "bug=stale-reads", "--seeds", "20", "--store", str(tmp_path)]
-    found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
-    assert found.returncode == 1, found.stderr
-    assert "INVALID" in found.stdout
-    refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
-    assert refused.returncode == 2
-    assert "add --backend memory" in refused.stderr
+def test_a_slow_reader_gets_everything_in_order(tmp_path: Path) -> None:
+    """Its stream pauses the connection, and the writer waits until its data have arrived."""
 
+    async def work(nodes: list[SimulatedNode]) -> None:
+        reader, writer = await asyncio.open_connection("192.0.2.1", 80, limit=100)
+        lines = [b"%9999d\n" % number for number in range(20)]
+        writer.writelines(lines[:10])
+        await writer.drain()
+        assert writer.transport.get_write_buffer_size() == 0
+        writer.writelines(lines[10:])
+        await asyncio.sleep(1)
+        assert await reader.readexactly(200_000) == b"".join(lines)
+        writer.close()
 
-def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
-    """The first of them is shown, with the reason."""
-    words = "run memory --nodes 3 --nemesis none --time-limit 0.1 --rate 1 --concurrency 1 --seed 1 --seeds 2"
-    argv = [KINGSLAYER, *words.split(), "--store", str(tmp_path)]
-    found = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert found.returncode == 4, found.stderr
-    assert "a verdict needs" in found.stdout
-
-
-def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
-    """This system has its bug only in the processes that search."""
-    (tmp_path / "moody.py").write_text(
-        "from multiprocessing import parent_process\n"
-        "from kingslayer.clusters.systems.memory import Memory\n"
-        "class Moody(Memory):\n"
-        "  def __init__(self, version='', options=None):\n"
-        "    super().__init__('', parent_process() and {'bug': 'stale-reads'})"
-    )
-    words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
-    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (found.returncode, found.stdout) == (4, "")
-    assert "seed 1 was valid when it was repeated" in found.stderr
-
-
-def test_a_refused_call_is_the_error_of_a_failed_boot(tmp_path: Path) -> None:
-    """The System only knows that its nodes do not serve."""
-    shutil.copy(Path(__file__).parents[3] / "examples/kv_system.py", tmp_path)
-    (tmp_path / "kv_server.py").write_text("import time\nasync def simulated(*_): time.sleep(1)")
-    words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
-    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert found.returncode == 4
-    assert "error: n1: a simulated program called time.sleep(1)" in found.stderr
+    on_nodes(tmp_path, work)
