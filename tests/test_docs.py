@@ -135,6 +135,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.chdir(tmp_path)
     Path("hosts.toml").write_text('[[host]]\nname = "lab1"\n')
     monkeypatch.syspath_prepend(ROOT / "examples")
+    monkeypatch.syspath_prepend(ROOT / "examples/simulated_locks")
     monkeypatch.setattr(session, "run", accept)
     monkeypatch.setattr(trial, "try_system", stop)
     monkeypatch.setattr(campaign, "execute", stop)

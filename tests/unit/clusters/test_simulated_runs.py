@@ -1,0 +1,104 @@
+"""Whole runs in virtual time, by the command line: they replay, and searches show what they find."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.source import ROOT
+
+UNCOMPILED = """
+import sys
+from kingslayer.plain_kernel import plain
+
+sys.modules["kingslayer.clusters._kernels.events"] = plain("kingslayer.clusters._kernels.events")
+from kingslayer.harness.cli.main import main
+
+main()
+"""
+KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
+
+
+@pytest.fixture(autouse=True)
+def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty cache."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+
+
+def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
+    """Also where Python hashes texts in another way, and where the event loop is not compiled."""
+    digests = set()
+    for number, command in (("1", [KINGSLAYER]), ("2", [sys.executable, "-P", "-c", UNCOMPILED])):
+        words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
+        short = "--time-limit 10 --interval 1 --rate 50"
+        environment = os.environ | {"PYTHONHASHSEED": number}
+        argv = [*command, *words.split(), *short.split(), "--store", str(tmp_path / number)]
+        subprocess.run(argv, env=environment, capture_output=True, check=True)
+        history = (tmp_path / number / "latest" / "history.jsonl").read_bytes()
+        log = (tmp_path / number / "latest" / "nodes/n1/server.log").read_bytes()  # errors in a history quote it
+        digests.add(hashlib.sha256(history + log).hexdigest())
+    assert len(digests) == 1
+
+
+def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
+    """With the line that replays it."""
+    words = "run memory --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1"
+    options = ["--option", "bug=stale-reads", "--seeds", "20", "--store", str(tmp_path)]
+    found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
+    assert found.returncode == 1, found.stderr
+    assert "INVALID" in found.stdout
+    refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
+    assert refused.returncode == 2
+    assert "add --backend memory" in refused.stderr
+
+
+def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
+    """The first of them is shown, with the reason."""
+    words = "run memory --nodes 3 --nemesis none --time-limit 0.1 --rate 1 --concurrency 1 --seed 1 --seeds 2"
+    argv = [KINGSLAYER, *words.split(), "--store", str(tmp_path)]
+    found = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert found.returncode == 4, found.stderr
+    assert "a verdict needs" in found.stdout
+
+
+def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
+    """This system has its bug only in the processes that search."""
+    (tmp_path / "moody.py").write_text(
+        "from multiprocessing import parent_process\n"
+        "from kingslayer.clusters.systems.memory import Memory\n"
+        "class Moody(Memory):\n"
+        "  def __init__(self, version='', options=None):\n"
+        "    super().__init__('', parent_process() and {'bug': 'stale-reads'})"
+    )
+    words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
+    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (found.returncode, found.stdout) == (4, "")
+    assert "seed 1 was valid when it was repeated" in found.stderr
+
+
+def test_a_refused_call_is_the_error_of_a_failed_boot(tmp_path: Path) -> None:
+    """The System only knows that its nodes do not serve."""
+    shutil.copy(ROOT / "examples/kv_system.py", tmp_path)
+    (tmp_path / "kv_server.py").write_text("import time\nasync def simulated(*_): time.sleep(1)")
+    words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
+    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert found.returncode == 4
+    assert "error: n1: a simulated program called time.sleep(1)" in found.stderr
+
+
+@pytest.mark.parametrize(("faults", "code"), [("all", 0), ("power --option bug=no-fsync", 1)])
+def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) -> None:
+    """It is short and correct, and its bug is found."""
+    folder = ROOT / "examples/simulated_locks"
+    assert sum(len(path.read_text().splitlines()) for path in folder.glob("*.py")) <= 150
+    words = f"run lock_system:LockService --nodes 1 --workload lock --nemesis {faults} --rate 20 --seed 1"
+    argv = [KINGSLAYER, *words.split(), "--time-limit", "10", "--interval", "1.5", "--store", str(tmp_path)]
+    found = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    assert found.returncode == code, found.stdout + found.stderr
+    assert ("double grant" in found.stdout) == bool(code)
