@@ -33,10 +33,9 @@ cdef class Gate:
 cdef class Pipe:
     cdef Agenda _agenda
     cdef object _link, _when_open, _context, _held
-    cdef public object writer, reader, receive
+    cdef public object writer, reader, protocol
     cdef readonly long long sent, arrived
-    cdef public bint is_closed, is_refused, is_timed
-    cdef bint _is_full
+    cdef public bint is_closed, is_refused, is_timed, is_full
     cdef double _latest_s
 
     cpdef send(self, what, size=*)

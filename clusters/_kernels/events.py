@@ -226,7 +226,8 @@ class Pipe:
         is_closed: the writer is closing, and can write nothing more.
         is_refused: the reader is closing, and answers data with a reset.
         is_timed: the writer wants to know of the next write, to look later whether it has arrived.
-        receive: gives data to the reader's protocol; None while the reader must handle them itself.
+        is_full: the writer's protocol was asked to pause, and not yet to resume.
+        protocol: of the reader, to which data go straight; None while the reader must handle them itself.
     """
 
     def __init__(self, agenda: Agenda, link: Any, when_open: Callable[[Any], None], gate: Gate | None) -> None:
@@ -234,9 +235,9 @@ class Pipe:
         self._context = agenda.nobody if gate is None else gate.context
         self.writer: Any = None
         self.reader: Any = None
-        self.receive: Any = None
+        self.protocol: Any = None
         self.sent = self.arrived = 0
-        self.is_closed = self.is_refused = self.is_timed = self._is_full = False
+        self.is_closed = self.is_refused = self.is_timed = self.is_full = False
         self._latest_s = 0.0
         self._held: deque[Any] = deque()
 
@@ -255,8 +256,8 @@ class Pipe:
         self.send(bytes(data), len(data))
         if self.is_timed:
             self.writer.check_later()
-        if not self._is_full and self.sent - self.arrived > BUFFER_BYTES_MAX:
-            self._is_full = True
+        if not self.is_full and self.sent - self.arrived > BUFFER_BYTES_MAX:
+            self.is_full = True
             self.writer.pause_writer()
 
     def send(self, what: Any, size: Any = 0) -> Any:
@@ -282,17 +283,24 @@ class Pipe:
             self._when_open(self._send_again)
 
     def _take(self, what: Any) -> Any:
+        """Hand something over in the next round, like the result of a thread: a program handles both at once."""
         if type(what) is not bytes:
-            what()
+            self._agenda.add(Call(what, (), self._agenda.nobody, None))
             return
         self.arrived += len(what)
-        if self._is_full and self.sent - self.arrived < BUFFER_BYTES_MAX // 4:
-            self._is_full = False
+        if self.is_full:
             self.writer.resume_writer()
         if self.is_refused:
             self.reader.send_reset()
-        else:  # in the next round, like the results of threads: a program handles all that is ready at once
+        else:
             self._agenda.add(Call(self._read, (what,), self._context, None))
 
     def _read(self, data: bytes) -> None:
-        (self.reader.read if self.receive is None else self.receive)(data)
+        if self.protocol is None:
+            self.reader.read(data)
+            return
+        try:
+            self.protocol.data_received(data)
+        except Exception as error:
+            self.reader.fail(error)
+            raise

@@ -39,15 +39,15 @@ def _open_object(
     process: Process, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
-    if isinstance(file, int):
-        process.files.pop(file, None)  # the file object may close it
     if not set(mode) & set("wax+"):
         process.handles.add(opened := real(file, mode, buffering, encoding, errors, newline, closefd, opener))
+        process.files.pop(opened.fileno(), None)  # the object closes it without os.close
         return opened
     _require_alive(process)
     _require_absolute(process, "open", file)
     raw = _RawFile(file, mode.replace("t", ""), closefd, opener)
     raw.process = process
+    process.files.pop(raw.fileno(), None)
     process.opened[raw] = None
     if "w" in mode and not isinstance(file, int):
         process.storage.flush(File(raw.fileno()))  # it is empty now, and a power cut leaves it so

@@ -11,7 +11,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any, Protocol
 
-from kingslayer.clusters._kernels.events import Agenda, Pipe
+from kingslayer.clusters._kernels.events import BUFFER_BYTES_MAX, Agenda, Pipe
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
@@ -61,7 +61,7 @@ class End(asyncio.Transport):
         self.write, self.is_closing = out.write, out.is_closing  # type: ignore[method-assign]  # compiled, for speed
         self._silence_s = 0.0
         self._protocol: Any = None
-        self._is_lost = self._is_paused = False
+        self._is_lost = self._is_paused = self._has_sent_eof = False
         self._unread: deque[bytes] = deque()
         if process is not None:
             process.opened[self] = None
@@ -74,22 +74,21 @@ class End(asyncio.Transport):
     # What the program calls
 
     def write_eof(self) -> None:
-        self._out.send(self._out.reader.receive_end)
+        if not self._has_sent_eof:
+            self._has_sent_eof = True
+            self._out.send(self._out.reader.receive_end)
 
     def can_write_eof(self) -> bool:
         return True
 
     def close(self) -> None:
         if not self.is_closing():
-            self._out.is_closed = self._in.is_refused = True
+            self._begin_to_close()
             self.write_eof()
             self._loop.call_soon(self.lose, None)
 
     def abort(self) -> None:
-        if not self._is_lost:
-            self._out.is_closed = self._in.is_refused = True
-            self.send_reset()
-            self._loop.call_soon(self.lose, None)
+        self.fail(None)
 
     def get_write_buffer_size(self) -> int:
         return self._out.sent - self._out.arrived
@@ -126,7 +125,7 @@ class End(asyncio.Transport):
         """Take data in the process of this end. No data mean that the other end sends nothing more."""
         if self._is_paused or self._unread:
             self._unread.append(data)
-        elif not self._is_lost:
+        elif not self.is_closing():
             self._deliver(data)
 
     def receive_end(self) -> None:
@@ -142,8 +141,15 @@ class End(asyncio.Transport):
         self._protocol.pause_writing()
 
     def resume_writer(self) -> None:
-        """Tell the protocol that most of its data have arrived."""
-        self._do(self._protocol.resume_writing)
+        """Let the protocol go on if most of its data have arrived."""
+        self._do(self._resume_if_drained)
+
+    def fail(self, error: Exception | None) -> None:
+        """Reset the connection, as asyncio does after an error of the protocol."""
+        if not self._is_lost:
+            self._begin_to_close()
+            self.send_reset()
+            self._loop.call_soon(self.lose, error)
 
     def check_later(self) -> None:
         """Look after the limit of silence whether all that was written until now has arrived."""
@@ -153,27 +159,54 @@ class End(asyncio.Transport):
     def lose(self, error: Exception | None) -> None:
         """End this side of the connection."""
         if not self._is_lost:
-            self._is_lost = self._out.is_closed = self._in.is_refused = True
-            self._route_data()
+            self._is_lost = True
+            self._begin_to_close()
             if self._process is not None:
                 self._process.opened.pop(self, None)
             self._do(lambda: self._protocol.connection_lost(error))
 
+    def _begin_to_close(self) -> None:
+        self._out.is_closed = self._in.is_refused = True
+        self._route_data()
+
+    def _resume_if_drained(self) -> None:
+        if self._out.is_full and self.get_write_buffer_size() < BUFFER_BYTES_MAX // 4 and not self._is_lost:
+            self._out.is_full = False
+            self._protocol.resume_writing()
+
     def _read_waiting(self) -> None:
-        while self._unread and not (self._is_paused or self._is_lost):
+        while self._unread and not (self._is_paused or self.is_closing()):
             self._deliver(self._unread.popleft())
         self._route_data()
 
     def _route_data(self) -> None:
         """Let data go straight to the protocol, unless `read` must keep or drop them."""
-        is_direct = not (self._is_paused or self._unread or self._is_lost)
-        self._in.receive = getattr(self._protocol, "data_received", None) if is_direct else None
+        is_held = self._is_paused or self._unread or self.is_closing()
+        self._in.protocol = None if is_held or isinstance(self._protocol, asyncio.BufferedProtocol) else self._protocol
 
     def _deliver(self, data: bytes) -> None:
-        if data:
-            self._protocol.data_received(data)
-        elif not self._protocol.eof_received():
-            self.close()
+        try:
+            if not data:
+                if not self._protocol.eof_received():
+                    self.close()
+            elif isinstance(self._protocol, asyncio.BufferedProtocol):
+                self._fill_buffer(data)
+            else:
+                self._protocol.data_received(data)
+        except Exception as error:
+            self.fail(error)
+            raise
+
+    def _fill_buffer(self, data: bytes) -> None:
+        """Give the protocol as much as fits into its buffer, and the rest later."""
+        with memoryview(self._protocol.get_buffer(-1)) as buffer:
+            if not (count := min(len(buffer), len(data))):
+                raise RuntimeError("get_buffer() returned an empty buffer")
+            buffer[:count] = data[:count]
+        if count < len(data):
+            self._unread.appendleft(data[count:])
+            self._do(self._read_waiting)
+        self._protocol.buffer_updated(count)
 
     def _check_arrival(self, sent: int) -> None:
         if self._is_lost or not self._silence_s:

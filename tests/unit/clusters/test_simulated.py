@@ -293,6 +293,7 @@ def test_a_bad_link_delays_a_connection_and_loses_none_of_its_data(tmp_path: Pat
         "os.close(one); assert os.dup(two) == one",
         "open(one, 'rb').close(); assert os.dup(two) == one",
         "os.dup2(two, one)",
+        "os.close(one); open(path + '1', 'w', opener=os.open).close(); assert (f := open(path, 'a')).fileno() == one",
     ],
 )
 def test_a_descriptor_may_come_to_mean_another_file(reuse: str, tmp_path: Path) -> None:
