@@ -9,6 +9,7 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,7 @@ CONDITION_S: Final = 3.0
 """How long a node may differ from its condition before the faults: a restarted server still sets its own limits."""
 CONDITION_POLL_S: Final = 0.05
 DIFFERENCES_MAX: Final = 6
+LAST_LINE_BYTES: Final = 300
 
 ROUNDS: Final = 3
 ROUND_S: Final = 0.5
@@ -124,6 +126,16 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
             if time_ns >= 0:  # servers may end while the cluster boots
                 value = {"time_ns": time_ns, "code": end.code}
                 recorder.record(f"{ENDED}:{node.name}", "ok", ENDED, node.name, None, value)
+
+
+async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
+    """Tell of each server that has ended by itself, with the last line of its first log."""
+    for node in cluster.nodes.values():
+        with suppress(HarnessError):
+            if ends := await node.ends():
+                tails = [await node.read(log, tail_bytes=LAST_LINE_BYTES) for log in cluster.system.logs[:1]]
+                last = b"".join(tails).decode(errors="replace").strip().rpartition("\n")[2]
+                warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {last}" if last else ""))
 
 
 async def fetch_logs(

@@ -35,6 +35,7 @@ from kingslayer.harness.node_checks import (
     conditions,
     fetch_logs,
     record_ends,
+    tell_ends,
 )
 from kingslayer.harness.recorder import Recorder
 from kingslayer.harness.stalls import record_own_stalls, record_stalls_of_nodes
@@ -137,6 +138,7 @@ class Run:
             await unless(self.stop, self.cluster.boot())
         except (ClusterError, ContractError):
             await fetch_logs(self.cluster, folder, None, self.observer.warn)
+            await tell_ends(self.cluster, self.observer.warn)
             self.observer.warn(f"the boot failed; the logs of the nodes are in {folder.path / files.NODES}")
             await self.cluster.check_programs()
             raise

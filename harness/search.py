@@ -27,6 +27,7 @@ from kingslayer.verdict import Summary
 VIRTUAL: Final = "memory"
 """The backend whose time is virtual. Only there does a seed replay its run exactly."""
 TELL_EVERY: Final = 10
+UNREPEATABLE: Final = "the system depends on more than its seed, such as the order of a set (docs/how-to-simulate.md)"
 
 
 def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
@@ -58,10 +59,10 @@ def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Re
     result = session.run(config, store, _Quiet(observer.warn))
     if result.summary.verdict == "valid" and not result.summary.interrupted:
         why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
-        raise ContractError(
-            f"seed {config.seed} was valid when it was repeated, but not the first time: {why}",
-            "the system depends on more than the seed, such as the order of a set; see docs/how-to-simulate.md",
-        )
+        what = f"seed {config.seed} was valid when it was repeated, but not the first time: {why}"
+        raise ContractError(what, UNREPEATABLE)
+    if [each.summary for each in result.summary.anomalies] != [each.summary for each in summary.anomalies]:
+        observer.warn(f"seed {config.seed} had other anomalies the first time: {UNREPEATABLE}")
     observer.verdict(result)
     return result
 

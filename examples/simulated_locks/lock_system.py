@@ -4,7 +4,7 @@ import asyncio
 import json
 from pathlib import Path
 
-from kingslayer import Definite, Grant, UsageError
+from kingslayer import ClusterError, Definite, Grant, UsageError
 
 SERVER = Path(__file__).resolve().with_name("lock_server.py")
 
@@ -25,10 +25,13 @@ class LockService:
 
     async def boot(self, nodes):
         if len(nodes) > 1:
-            raise UsageError("the lock service has only one node", "add --nodes 1")
+            raise UsageError("the lock service has only one node", "add --nodes 1, or nodes=1 in pytest")
         await self.start(nodes[0])
-        while not await self.ready(nodes[0]):
+        for _ in range(100):
+            if await self.ready(nodes[0]):
+                return
             await asyncio.sleep(0.05)
+        raise ClusterError("the lock server does not serve", (await nodes[0].read("server.log"))[-300:].decode())
 
     async def start(self, node):
         await node.start(["python3", str(SERVER), node.ip, f"{node.folder}/log", self._bug])

@@ -157,6 +157,8 @@ class Process(Gate):
         place = place_of_frame(sys._getframe())  # noqa: SLF001 (it is documented)
         what = f"{_CALLED} {call}" + (f" at {place.filename}:{place.lineno}" if place else "")
         self._machine.misused(what)
+        if self.is_alive:
+            self._machine.ended(FAILED)  # or it would make the call again for each request, until its boot times out
         raise SimulationError(what)
 
     def exit(self, code: int) -> NoReturn:

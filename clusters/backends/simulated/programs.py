@@ -39,8 +39,12 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
         hint = "give the whole path of a file, or a module that kingslayer can import"
         raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
     modules = None if name.startswith("kingslayer.") else OwnModules(place)
-    with modules or nullcontext():
-        module = _import_main(name) if is_module else runpy.run_path(name)
+    try:
+        with modules or nullcontext():
+            module = _import_main(name) if is_module else runpy.run_path(name)
+    except SyntaxError as error:
+        where = f"{error.filename}:{error.lineno}"
+        raise ContractError(f"{name} cannot be simulated: {error.msg} at {where}", "correct that line") from None
     if ENTRY not in module:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
         raise ContractError(message, "docs/how-to-simulate.md shows an example")

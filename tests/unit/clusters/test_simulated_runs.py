@@ -53,6 +53,7 @@ def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
     found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == 1, found.stderr
     assert "INVALID" in found.stdout
+    assert "other anomalies" not in found.stderr
     refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
     assert refused.returncode == 2
     assert "add --backend memory" in refused.stderr
@@ -82,14 +83,22 @@ def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
     assert "seed 1 was valid when it was repeated" in found.stderr
 
 
-def test_a_refused_call_is_the_error_of_a_failed_boot(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("body", "said"),
+    [
+        ("time.sleep(1)", "error: n1: a simulated program called time.sleep(1)"),
+        ("typo", "the server of n1 ended with the code 1: NameError: name 'typo' is not defined"),
+        ("1 1", "cannot be simulated: invalid syntax at"),
+    ],
+)
+def test_a_failed_boot_names_the_mistake_of_the_program(body: str, said: str, tmp_path: Path) -> None:
     """The System only knows that its nodes do not serve."""
     shutil.copy(ROOT / "examples/kv_system.py", tmp_path)
-    (tmp_path / "kv_server.py").write_text("import time\nasync def simulated(*_): time.sleep(1)")
+    (tmp_path / "kv_server.py").write_text(f"import time\nasync def simulated(*_): {body}")
     words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert found.returncode == 4
-    assert "error: n1: a simulated program called time.sleep(1)" in found.stderr
+    assert said in " ".join(found.stderr.split())
 
 
 @pytest.mark.parametrize(("faults", "code"), [("all", 0), ("power --option bug=no-fsync", 1)])
