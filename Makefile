@@ -11,7 +11,7 @@ CORES := $(shell nproc)
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup demo test long browser docs pictures lint bench nemeses fuzz mutants attacks bugs coordinator matrix skews lock clean
+.PHONY: help setup demo test long browser docs pictures lint bench nemeses seeds fuzz mutants attacks bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -73,6 +73,9 @@ bench: .venv/.kernels  ## measure every figure that the docs give
 
 nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified, and how long it takes, as a table
 	$(BIN)/python -m benchmarks.nemeses
+
+seeds: .venv/.kernels  ## the coordinator in virtual time: 100 seeds of each workload, with all faults (RUNS=…: in all)
+	$(BIN)/python -m tests.simulation.runs $(or $(RUNS),1300)
 
 fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted
 	$(BIN)/python -m tests.simulation.runs $(RUNS)
