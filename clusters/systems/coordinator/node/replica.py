@@ -29,7 +29,7 @@ from kingslayer.clusters.systems.coordinator.raft.messages import Entry, Message
 
 PATIENCE_TICKS: Final = 250
 EXPIRY_TICKS: Final = 10
-"""A node looks so often for requests that have waited for longer than PATIENCE_TICKS."""
+"""Ticks between two searches for requests that have waited longer than PATIENCE_TICKS."""
 ENTRIES_MAX: Final = 20_000
 _JSON: Final = json.JSONDecoder()
 
