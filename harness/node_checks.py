@@ -124,7 +124,8 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
         for end in ends:
             time_ns = recorder.now_ns() - end.ago_ns
             if time_ns >= 0:  # servers may end while the cluster boots
-                value = {"time_ns": time_ns, "code": end.code}
+                why = {"exception": end.exception} if end.exception else {}
+                value = {"time_ns": time_ns, "code": end.code, **why}
                 recorder.record(f"{ENDED}:{node.name}", "ok", ENDED, node.name, None, value)
 
 

@@ -27,6 +27,7 @@ class _End(msgspec.Struct):
 
     time_ns: int
     code: int
+    exception: str = ""
 
     @property
     def is_from_outside(self) -> bool:
@@ -66,6 +67,7 @@ class ServerEnds:
                 continue
             (time,) = seconds(end.time_ns)
             sentence = f"the server of {op.node} {how_ended(end.code)} at {time}, and kingslayer had not ended it"
+            sentence += f": {end.exception}" if end.exception else ""
             if end.code and (first_ns is None or end.time_ns < first_ns):
                 findings.append(Finding("server crashed", sentence, (op,)))
             elif not _has_fault(history, op, end.time_ns):

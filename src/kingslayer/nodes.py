@@ -14,10 +14,12 @@ class ServerEnd(NamedTuple):
     Attributes:
         ago_ns: how long ago it ended.
         code: its exit code; the negative number of the signal if one killed it.
+        exception: that ended it, in one line. Only simulated nodes know it.
     """
 
     ago_ns: int
     code: int
+    exception: str = ""
 
 
 class Node(Parts, Protocol):

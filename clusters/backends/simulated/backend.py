@@ -56,7 +56,7 @@ class SimulatedNode(MemoryNode):
         super().__init__(network, name, ip)
         self.folder = str(folder)
         self._loop, self._processes = network.loop, network.processes
-        self._ends: list[tuple[float, int]] = []
+        self._ends: list[tuple[float, int, str]] = []
         self._misuse: asyncio.Future[str] = self._loop.create_future()
         self._storage = Storage()
         self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
@@ -99,7 +99,8 @@ class SimulatedNode(MemoryNode):
         shutil.rmtree(self.folder, ignore_errors=True)
 
     async def ends(self) -> Sequence[ServerEnd]:
-        return [ServerEnd(round((self._loop.time() - end_s) * 1e9), code) for end_s, code in self._ends]
+        now_s = self._loop.time()
+        return [ServerEnd(round((now_s - end_s) * 1e9), code, exception) for end_s, code, exception in self._ends]
 
     async def condition(self) -> Mapping[str, Sequence[str]]:
         shaped = [(await each()).links for each in (self.packets.shaped, self.packets.shaped_clients)]
@@ -113,10 +114,10 @@ class SimulatedNode(MemoryNode):
         """See process.Machine. The history may quote the line, so it loses the folder, which differs in each run."""
         super().log(line.replace(self.folder, self.name))
 
-    def ended(self, code: int) -> None:
+    def ended(self, code: int, exception: str = "") -> None:
         """See process.Machine. An end because of a refused call is no crash of the system."""
         if not self._misuse.done():
-            self._ends.append((self._loop.time(), code))
+            self._ends.append((self._loop.time(), code, exception.replace(self.folder, self.name)))
         self._become("dead")
 
     def misused(self, what: str) -> None:

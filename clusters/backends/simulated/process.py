@@ -19,7 +19,7 @@ from kingslayer.clusters._kernels.events import OWNER, Agenda, Call, Gate
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import File, Storage
-from kingslayer.errors import place_of_frame
+from kingslayer.errors import describe, place_of_frame
 
 PROCESS: Final[ContextVar[Process | None]] = OWNER
 """The process whose code runs now; None outside of all simulated processes."""
@@ -51,8 +51,8 @@ class Machine(Protocol):
     def log(self, line: str) -> None:
         """Take a line that the program has printed."""
 
-    def ended(self, code: int) -> None:
-        """Take the exit code of a program that has ended by itself."""
+    def ended(self, code: int, exception: str = "") -> None:
+        """Take the exit code of a program that has ended by itself, and the exception that ended it."""
 
     def misused(self, what: str) -> None:
         """Take a sentence about a call that cannot be simulated."""
@@ -109,15 +109,16 @@ class Process(Gate):
         asyncio.get_running_loop().create_task(self._main(program), context=self.context.copy())
 
     async def _main(self, program: Coroutine[Any, Any, int | None]) -> None:
+        exception = ""
         try:
             code = await program or 0
         except SystemExit as error:
             code = error.code if isinstance(error.code, int) else FAILED
-        except Exception:
+        except Exception as error:
             self.log(traceback.format_exc())
-            code = FAILED
+            code, exception = FAILED, describe(error)
         if self.is_alive:
-            self._machine.ended(code)
+            self._machine.ended(code, exception)
 
     def failed(self, error: BaseException) -> None:
         if not isinstance(error, SystemExit):

@@ -101,6 +101,17 @@ def test_a_failed_boot_names_the_mistake_of_the_program(body: str, said: str, tm
     assert said in " ".join(found.stderr.split())
 
 
+def test_a_crash_names_its_exception(tmp_path: Path) -> None:
+    """With the line of the program, so the user need not search the logs."""
+    shutil.copytree(ROOT / "examples/simulated_locks", tmp_path, dirs_exist_ok=True)
+    server = tmp_path / "lock_server.py"
+    server.write_text(server.read_text().replace(".serve_forever()", ".start_serving(); await asyncio.sleep(1); typo"))
+    words = "run lock_system:LockService --nodes 1 --workload lock --nemesis none --time-limit 2 --rate 20"
+    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert found.returncode == 1, found.stderr
+    assert "NameError: name 'typo' is not defined at lock_server.py:" in " ".join(found.stdout.split())
+
+
 @pytest.mark.parametrize(("faults", "code"), [("all", 0), ("power --option bug=no-fsync", 1)])
 def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) -> None:
     """It is short and correct, and its bug is found."""
