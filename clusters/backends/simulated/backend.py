@@ -57,7 +57,7 @@ class SimulatedNode(MemoryNode):
         self.folder = str(folder)
         self._loop, self._processes = network.loop, network.processes
         self._ends: list[tuple[float, int, str]] = []
-        self._misuse: asyncio.Future[str] = self._loop.create_future()
+        self._misuse: asyncio.Future[ContractError] = self._loop.create_future()
         self._storage = Storage()
         self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
         boot_s = self._loop.random.uniform(0, 1e6)
@@ -107,8 +107,7 @@ class SimulatedNode(MemoryNode):
         return {**await super().condition(), "rules": [*await self.links.dropped(), *shaped[0], *shaped[1]]}
 
     async def lost(self) -> NoReturn:
-        hint = "docs/how-to-simulate.md says what to use in its place"
-        raise ContractError(await asyncio.shield(self._misuse), hint)
+        raise await asyncio.shield(self._misuse)
 
     def log(self, line: str) -> None:
         """See process.Machine. The history may quote the line, so it loses the folder, which differs in each run."""
@@ -120,10 +119,10 @@ class SimulatedNode(MemoryNode):
             self._ends.append((self._loop.time(), code, exception.replace(self.folder, self.name)))
         self._become("dead")
 
-    def misused(self, what: str) -> None:
+    def misused(self, what: str, instead: str) -> None:
         """See process.Machine."""
         if not self._misuse.done():
-            self._misuse.set_result(f"{self.name}: {what}")
+            self._misuse.set_result(ContractError(f"{self.name}: {what}", f"use {instead} (docs/how-to-simulate.md)"))
 
     def _become(self, state: str) -> None:
         if self._process and state == "dead":

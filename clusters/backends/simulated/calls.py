@@ -20,20 +20,15 @@ from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
 from kingslayer.clusters.backends.simulated.process import PROCESS
 
-FORBIDDEN: Final = frozenset(
-    (
-        "socket.connect",
-        "socket.bind",
-        "socket.sendto",
-        "subprocess.Popen",
-        "os.system",
-        "os.fork",
-        "os.chdir",
-        "os.kill",
-        "_thread.start_new_thread",
-    )
-)
-"""Events of sys.audit that would leave the simulation."""
+_CONNECTIONS: Final = "asyncio.start_server and asyncio.open_connection"
+_THREADS: Final = "asyncio.to_thread"
+FORBIDDEN: Final = {
+    **dict.fromkeys(("socket.connect", "socket.bind", "socket.sendto"), _CONNECTIONS),
+    **dict.fromkeys(("subprocess.Popen", "os.system", "os.fork", "_thread.start_new_thread"), _THREADS),
+    "os.chdir": files.OWN_FOLDER,
+    "os.kill": "sys.exit or os._exit",
+}
+"""Events of sys.audit that would leave the simulation, each with what to use in its place."""
 CLOCKS: Final = [name + unit for name in ("time", "monotonic", "perf_counter", "clock_gettime") for unit in ("", "_ns")]
 COLLECT_EVERY: Final = 50_000
 """New objects from one collection of garbage to the next. Python's default costs a simulation much time."""
@@ -48,8 +43,8 @@ def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
 _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
     *_calendars(),
     *files.REPLACEMENTS,
-    (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})")),
-    (Thread, "start", lambda process, *_: process.refuse("Thread.start()")),  # not every Python audits it
+    (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})", "asyncio.sleep")),
+    (Thread, "start", lambda process, *_: process.refuse("Thread.start()", _THREADS)),  # not every Python audits it
     (asyncio, "all_tasks", lambda process, *_, **__: set(process.tasks)),
     (os, "urandom", lambda process, _, count: process.random.randbytes(count)),
     (random, "_urandom", lambda process, _, count: process.random.randbytes(count)),
@@ -141,4 +136,4 @@ def _refuse_once() -> None:
 
 def _refuse(event: str, _: tuple[Any, ...]) -> None:
     if event in FORBIDDEN and (process := PROCESS.get()) is not None:
-        process.refuse(event)
+        process.refuse(event, FORBIDDEN[event])

@@ -7,13 +7,15 @@ import io
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.clusters.backends.simulated.process import Process
 from kingslayer.clusters.backends.simulated.storage import File
 
 Replacement = Callable[..., Any]
 """Takes the process, the real function, and its arguments."""
+
+OWN_FOLDER: Final = "a path below node.folder, which your System passes as an argument"
 
 
 class _RawFile(io.FileIO):
@@ -127,7 +129,7 @@ def _require_alive(process: Process) -> None:
 def _require_absolute(process: Process, call: str, path: Any) -> None:
     """Refuse a path in the current folder, which all simulated machines share with the user."""
     if not isinstance(path, int) and not os.path.isabs(path):
-        process.refuse(f"{call}({os.fsdecode(path)!r}), with a relative path")
+        process.refuse(f"{call}({os.fsdecode(path)!r}), with a relative path", OWN_FOLDER)
 
 
 REPLACEMENTS: list[tuple[Any, str, Replacement]] = [

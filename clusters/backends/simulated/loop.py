@@ -50,7 +50,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
 
     def stop(self) -> None:
         if (process := PROCESS.get()) is not None:
-            process.refuse("loop.stop()")
+            process.refuse("loop.stop()", "sys.exit")
         self.end_work()
         super().stop()
 

@@ -24,9 +24,15 @@ from kingslayer.errors import describe, place_of_frame
 PROCESS: Final[ContextVar[Process | None]] = OWNER
 """The process whose code runs now; None outside of all simulated processes."""
 
-_REAL_CLOCKS: Final = (datetime.now, datetime.utcnow, time.time, time.time_ns, time.monotonic, time.monotonic_ns)
-_REAL: Final = frozenset((*_REAL_CLOCKS, time.perf_counter, time.sleep, os.fsync, getattr(os, "fdatasync", None)))
-"""Functions that calls.py cannot replace everywhere: methods of C types, and what a library has imported by name."""
+_CLOCKS: Final = (time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter)
+_REAL: Final[dict[object, str]] = {
+    **dict.fromkeys((datetime.now, datetime.utcnow), "datetime.fromtimestamp(time.time())"),
+    **dict.fromkeys(_CLOCKS, "`import time`, and call the clock through that module"),
+    **dict.fromkeys((os.fsync, getattr(os, "fdatasync", None)), "`import os`, and call os.fsync"),
+    time.sleep: "asyncio.sleep",
+}
+"""Functions that calls.py cannot replace everywhere, each with what to use in its place. They are methods of C types,
+or a library has imported them by name."""
 
 BUSY_CALLS_MAX: Final = 100_000
 """A program that makes more calls at one instant is in a loop that never lets virtual time pass."""
@@ -54,8 +60,8 @@ class Machine(Protocol):
     def ended(self, code: int, exception: str = "") -> None:
         """Take the exit code of a program that has ended by itself, and the exception that ended it."""
 
-    def misused(self, what: str) -> None:
-        """Take a sentence about a call that cannot be simulated."""
+    def misused(self, what: str, instead: str) -> None:
+        """Take a sentence about a call that cannot be simulated, and what to use in its place."""
 
 
 class SimulationError(RuntimeError):
@@ -137,14 +143,15 @@ class Process(Gate):
         self._busy_calls = self._busy_calls + 1 if now_s == self._busy_s else 0
         self._busy_s = now_s
         if self._busy_calls == BUSY_CALLS_MAX and self.is_alive:
-            self._machine.misused(f"{_CALLED} asyncio.sleep(0) or call_soon() again and again, and let no time pass")
+            what = f"{_CALLED} asyncio.sleep(0) or call_soon() again and again, and let no time pass"
+            self._machine.misused(what, "asyncio.sleep with a time above 0")
             self._machine.ended(FAILED)
         elif self._busy_calls > 2 * BUSY_CALLS_MAX:
             return  # it ignores its end
 
         def look(frame: FrameType, event: str, function: Any) -> None:
             if event == "c_call" and function in _REAL:
-                self.refuse(f"{function.__qualname__}()")
+                self.refuse(f"{function.__qualname__}()", _REAL[function])
 
         before = sys.getprofile()
         sys.setprofile(look)
@@ -153,11 +160,16 @@ class Process(Gate):
         finally:
             sys.setprofile(before)
 
-    def refuse(self, call: str) -> NoReturn:
-        """End the run because of a call that would leave the simulation, even if the program catches the error."""
+    def refuse(self, call: str, instead: str) -> NoReturn:
+        """End the run because of a call that would leave the simulation, even if the program catches the error.
+
+        Args:
+            call: what the program called.
+            instead: what it can use in its place.
+        """
         place = place_of_frame(sys._getframe())  # noqa: SLF001 (it is documented)
         what = f"{_CALLED} {call}" + (f" at {place.filename}:{place.lineno}" if place else "")
-        self._machine.misused(what)
+        self._machine.misused(what, instead)
         if self.is_alive:
             self._machine.ended(FAILED)  # or it would make the call again for each request, until its boot times out
         raise SimulationError(what)

@@ -140,8 +140,11 @@ def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
     [
         ("time.sleep(1)", r"time.sleep\(1\) at .*n2.py:4"),
         ("subprocess.run(['true'])", "subprocess.Popen"),
-        ("with socket.socket() as real: real.connect(('127.0.0.1', 1))", "socket.connect"),
-        ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4"),
+        (
+            "with socket.socket() as real: real.connect(('127.0.0.1', 1))",
+            r"socket.connect.*\n  hint: use asyncio.start_server",
+        ),
+        ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4\n  hint: use datetime.fromtimestamp"),
         ("import posix; posix.fsync(1)", "fsync"),
         ("threading.Thread().start()", "Thread.start"),
         ("open('data', 'w')", r"open\('data'\), with a relative path"),
