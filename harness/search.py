@@ -27,6 +27,8 @@ from kingslayer.verdict import Summary
 VIRTUAL: Final = "memory"
 """The backend whose time is virtual. Only there does a seed replay its run exactly."""
 TELL_EVERY: Final = 10
+GIVE_UP_AFTER: Final = 5
+"""If the first so many runs all end with an error, its cause does not depend on the seed, and the search ends."""
 UNREPEATABLE: Final = "the system depends on more than its seed, such as the order of a set (docs/how-to-simulate.md)"
 
 
@@ -78,6 +80,9 @@ def _worst(configs: Sequence[RunConfig], tell: Callable[[str], None]) -> tuple[R
                 return config, summary
             if summary.verdict != "valid" and undecided is None:
                 undecided = config, summary
+            if found["error"] == found.total() == GIVE_UP_AFTER:
+                tell(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
+                break
             if found.total() % TELL_EVERY == 0 or found.total() == len(configs):
                 counts = ", ".join(f"{count:,} {name}" for name, count in found.items())
                 tell(f"{found.total():,} of {len(configs):,} seeds: {counts}")

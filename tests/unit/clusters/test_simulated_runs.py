@@ -68,19 +68,36 @@ def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
     assert "a verdict needs" in found.stdout
 
 
-def test_a_finding_that_does_not_repeat_is_no_pass(tmp_path: Path) -> None:
-    """This system has its bug only in the processes that search."""
+def test_a_mistake_in_every_run_ends_a_search_soon(tmp_path: Path) -> None:
+    """The user need not wait for all seeds to read the error."""
+    words = "run lock_system:LockService --nodes 2 --workload lock --seeds 100"
+    argv, folder = [KINGSLAYER, *words.split(), "--store", str(tmp_path)], ROOT / "examples/simulated_locks"
+    found = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    assert found.returncode == 2
+    assert "has only one node" in found.stderr
+    assert "10 of 100 seeds" not in found.stderr
+
+
+@pytest.mark.parametrize(
+    ("repeated", "code", "said"),
+    [
+        ({}, 4, "seed 1 was valid when it was repeated"),
+        ({"bug": "stale-reads", "seed": 7}, 1, "seed 1 had other anomalies"),
+    ],
+)
+def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, said: str, tmp_path: Path) -> None:
+    """This system has stale reads only in the processes that search."""
     (tmp_path / "moody.py").write_text(
         "from multiprocessing import parent_process\n"
         "from kingslayer.clusters.systems.memory import Memory\n"
         "class Moody(Memory):\n"
         "  def __init__(self, version='', options=None):\n"
-        "    super().__init__('', parent_process() and {'bug': 'stale-reads'})"
+        f"    super().__init__('', {{'bug': 'stale-reads'}} if parent_process() else {repeated})"
     )
     words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert (found.returncode, found.stdout) == (4, "")
-    assert "seed 1 was valid when it was repeated" in found.stderr
+    assert (found.returncode, bool(found.stdout)) == (code, code == 1)
+    assert said in found.stderr
 
 
 @pytest.mark.parametrize(
