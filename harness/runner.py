@@ -47,6 +47,7 @@ from kingslayer.history import History, HistoryWarning
 from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.op import END, FINAL, RUN, STATUS, EventType
 from kingslayer.protocols import Client
+from kingslayer.reports.words import amount
 from kingslayer.verdict import Summary
 from kingslayer.workloads import Workload
 
@@ -133,7 +134,7 @@ class Run:
         """
         config = self.config
         folder = RunFolder.create(self.store, config.name())
-        self.observer.phase(f"booting {config.system} {config.version} on {config.nodes} nodes")
+        self.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
         try:
             await unless(self.stop, self.cluster.boot())
         except (ClusterError, ContractError):

@@ -27,6 +27,7 @@ from kingslayer.harness.team_facets import facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, left_out, plan_run
 from kingslayer.protocols import Backend, HasUpgrades, System
+from kingslayer.reports.words import amount
 
 _log = logging.getLogger(__name__)
 
@@ -242,7 +243,7 @@ def run(config: RunConfig, store: Path, observer: Observer, *, has_report: bool 
     async def whole() -> Result:
         stop = Stop()
         with stopped_by_signals(stop, observer.warn, may_block_s(session.system)):
-            observer.phase(f"starting {config.nodes} nodes")
+            observer.phase(f"starting {amount(config.nodes, 'node')}")
             async with session.cluster(config, stop, parts_for(families_of(schedule))) as cluster:
                 return await Run(cluster, config, workload, schedule, store, observer, stop, has_report).execute()
 

@@ -47,7 +47,7 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
     Returns:
         Lines of plain text, without colours. The first one is the verdict in a few words.
     """
-    lines = [words.cut(f"{summary.verdict.upper()}: {headline(summary)}", columns)]
+    lines = [textwrap.shorten(f"{summary.verdict.upper()}: {headline(summary)}", columns, placeholder=" …")]
     lines += textwrap.wrap(sentence(summary, history), columns)
     notes = [line for each in remarks(summary) for line in textwrap.wrap(f"- {each}", columns, subsequent_indent="  ")]
     decided = summary.verdict in ("valid", "invalid")

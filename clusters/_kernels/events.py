@@ -261,7 +261,7 @@ class Pipe:
             self.writer.pause_writer()
 
     def send(self, what: Any, size: Any = 0) -> Any:
-        """Let `size` bytes arrive at the other end, or a function that is called there."""
+        """Send `what`: either `size` bytes of data, or a function that the other end calls when it arrives."""
         agenda: Agenda = self._agenda
         at_s: float = self._link.tcp_arrival_s(agenda.now_s, size) if self._link.effects else agenda.now_s
         self._latest_s = max(self._latest_s, agenda.soon_after(at_s))

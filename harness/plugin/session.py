@@ -27,6 +27,7 @@ from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.harness.session import Session
 from kingslayer.harness.standing import StandingCluster
 from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
+from kingslayer.reports.words import amount
 from kingslayer.visible import visible
 from kingslayer.workloads import suite
 
@@ -111,7 +112,8 @@ class ClusterSession:
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
         config, backend = self.config, self._session.backend.describe()
-        return f"cluster: {config.system} {config.version}, {config.nodes} nodes, {backend}, seed {config.seed}"
+        nodes = amount(config.nodes, "node")
+        return f"cluster: {config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(
