@@ -114,7 +114,8 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     for name in names:
         if name not in system.backends:
             find_backend(name)
-            raise UsageError(f"{system.name} does not run on {name}", f"choose one of {', '.join(system.backends)}")
+            hint = f"choose one of its `backends`: {', '.join(system.backends)}"
+            raise UsageError(f"{system.name} does not run on {name}", hint)
         is_plain = name == "memory" and not getattr(system, "has_programs", True)
         make: BackendFactory = _load(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
         backend = make(run_id, hosts) if name == SSH else make(run_id)

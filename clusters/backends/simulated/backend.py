@@ -64,6 +64,7 @@ class SimulatedNode(MemoryNode):
         self.clock = Clock(self._loop.time, boot_s, lambda: self._process.context if self._process else None)
         self.files = Files(self.folder, self._storage)
         tester = self._new_process()
+        tester.folder = tester.folder.parent  # its file must not be among those of the server
         self.disk = self.flush_delay = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
 
     @property

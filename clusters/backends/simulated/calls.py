@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import gc
+import mmap
 import os
 import random
 import sys
@@ -11,20 +13,21 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial
-from threading import Thread, get_ident
+from threading import Condition, Thread, get_ident
 from typing import Any, Final
 
 from kingslayer.clusters._kernels.events import Agenda
 from kingslayer.clusters.backends.simulated import files
 from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
-from kingslayer.clusters.backends.simulated.process import PROCESS
+from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
 _CONNECTIONS: Final = "asyncio.start_server and asyncio.open_connection"
-_THREADS: Final = "asyncio.to_thread"
+_THREADS: Final = "a task, or asyncio.to_thread with a function that does not wait"
 FORBIDDEN: Final = {
     **dict.fromkeys(("socket.connect", "socket.bind", "socket.sendto"), _CONNECTIONS),
     **dict.fromkeys(("subprocess.Popen", "os.system", "os.fork", "_thread.start_new_thread"), _THREADS),
+    "mmap.__new__": "os.pwrite and os.fsync, or access=mmap.ACCESS_READ",
     "os.chdir": files.OWN_FOLDER,
     "os.kill": "sys.exit or os._exit",
 }
@@ -40,11 +43,25 @@ def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
     yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())
 
 
+def _wait(process: Process, real: Any, condition: Condition, timeout: float | None = None) -> Any:
+    """Refuse to wait for another thread, since none runs meanwhile. Queues and events of threads wait here."""
+    if timeout is None or timeout > 0:
+        process.refuse("threading.Condition.wait()", "the queues, events and locks of asyncio")
+    return real(condition, timeout)
+
+
+def _at_exit(_: Process, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
+    """Drop a handler, which would run when kingslayer ends. That of `weakref` serves the harness as well."""
+    return real(handler, *args, **options) if getattr(handler, "__module__", "") == "weakref" else handler
+
+
 _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
     *_calendars(),
     *files.REPLACEMENTS,
     (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})", "asyncio.sleep")),
     (Thread, "start", lambda process, *_: process.refuse("Thread.start()", _THREADS)),  # not every Python audits it
+    (Condition, "wait", _wait),
+    (atexit, "register", _at_exit),
     (asyncio, "all_tasks", lambda process, *_, **__: set(process.tasks)),
     (os, "urandom", lambda process, _, count: process.random.randbytes(count)),
     (random, "_urandom", lambda process, _, count: process.random.randbytes(count)),
@@ -134,6 +151,8 @@ def _refuse_once() -> None:
     sys.addaudithook(_refuse)  # it stays until this process ends
 
 
-def _refuse(event: str, _: tuple[Any, ...]) -> None:
+def _refuse(event: str, args: tuple[Any, ...]) -> None:
     if event in FORBIDDEN and (process := PROCESS.get()) is not None:
+        if event == "mmap.__new__" and (args[0] == -1 or args[2] in (mmap.ACCESS_READ, mmap.ACCESS_COPY)):
+            return  # it changes no file
         process.refuse(event, FORBIDDEN[event])

@@ -7,6 +7,7 @@ import io
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.clusters.backends.simulated.process import Process
@@ -16,6 +17,7 @@ Replacement = Callable[..., Any]
 """Takes the process, the real function, and its arguments."""
 
 OWN_FOLDER: Final = "a path below node.folder, which your System passes as an argument"
+_DEVICES: Final = (os.devnull, "/dev/stdout", "/dev/stderr")
 
 
 class _RawFile(io.FileIO):
@@ -46,7 +48,7 @@ def _open_object(
         process.files.pop(opened.fileno(), None)  # the object closes it without os.close
         return opened
     _require_alive(process)
-    _require_absolute(process, "open", file)
+    _require_own(process, "open", file)
     raw = _RawFile(file, mode.replace("t", ""), closefd, opener)
     raw.process = process
     process.files.pop(raw.fileno(), None)
@@ -62,7 +64,7 @@ def _open_object(
 def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
     _require_alive(process)
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
-        _require_absolute(process, "os.open", path)
+        _require_own(process, "os.open", path)
     descriptor: int = real(path, flags, *args, **options)
     file = process.files[descriptor] = File(descriptor)
     process.opened[file] = None
@@ -86,7 +88,7 @@ def _duplicate(process: Process, real: Any, fd: int, fd2: int, inheritable: bool
 def _connect(process: Process, real: Any, database: Any, *args: Any, **options: Any) -> Any:
     _require_alive(process)
     if database not in ("", ":memory:") and not options.get("uri"):
-        _require_absolute(process, "sqlite3.connect", database)
+        _require_own(process, "sqlite3.connect", database)
     if options.get("factory") in (None, sqlite3.Connection):
         options["factory"] = _Database
     process.handles.add(connection := real(database, *args, **options))
@@ -115,8 +117,11 @@ def _flush(process: Process, _: Any, file: Any) -> None:
     process.wait_for_disk()
 
 
-def _while_alive(process: Process, real: Any, *args: Any, **options: Any) -> None:
+def _change_names(process: Process, real: Any, *args: Any, **options: Any) -> None:
     _require_alive(process)
+    if all(value is None for name, value in options.items() if name.endswith("dir_fd")):
+        for path in args[:2]:
+            _require_own(process, f"os.{real.__name__}", path)
     real(*args, **options)
 
 
@@ -126,10 +131,12 @@ def _require_alive(process: Process) -> None:
         raise ProcessLookupError("this process was killed")
 
 
-def _require_absolute(process: Process, call: str, path: Any) -> None:
-    """Refuse a path in the current folder, which all simulated machines share with the user."""
-    if not isinstance(path, int) and not os.path.isabs(path):
-        process.refuse(f"{call}({os.fsdecode(path)!r}), with a relative path", OWN_FOLDER)
+def _require_own(process: Process, call: str, path: Any) -> None:
+    """Refuse a path outside of the node's folder. All nodes and all runs would share that file with the user."""
+    if isinstance(path, int) or (name := os.fsdecode(path)) in _DEVICES:
+        return
+    if not Path(name).resolve().is_relative_to(process.folder):
+        process.refuse(f"{call}({name!r}), outside of its node's folder", OWN_FOLDER)
 
 
 REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
@@ -144,7 +151,7 @@ REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (os, "fsync", _flush),
     (os, "fdatasync", _flush),
     (os, "sync", lambda process, _: process.storage.flush_all()),
-    *((os, name, _while_alive) for name in ("rename", "replace", "remove", "unlink")),
+    *((os, name, _change_names) for name in ("rename", "replace", "remove", "unlink", "mkdir", "rmdir")),
 ]
 
 with suppress(ImportError):  # Python can be built without SQLite

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
+import sys
 import time
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from random import Random
+from traceback import FrameSummary
 from typing import Any, Final
 
 from kingslayer.clusters._kernels.events import Agenda, Call
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.errors import place_of_frame
 
 STEPS_S: Final = (0.0005, 0.004, 0.008, 0.009, 0.01, 0.01, 0.011, 0.012)
 """Each run draws one of these. Data travel for one or two steps, and a flush takes up to three. What arrives in the
@@ -39,10 +43,10 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         self.seed = seed
         self.links: tcp.Links | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
+        self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
         Agenda.__init__(self, self.random.choice(STEPS_S), self.random.random)
         asyncio.SelectorEventLoop.__init__(self)
         self._zero_s = time.monotonic() - self.time()
-        self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
 
     def run_forever(self) -> None:
         with simulated_calls(self, self._zero_s, self.seed):
@@ -53,6 +57,11 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
             process.refuse("loop.stop()", "sys.exit")
         self.end_work()
         super().stop()
+
+    def close(self) -> None:
+        super().close()
+        if any(process.is_watched for process in self._owners):
+            gc.unfreeze()  # see Process.end
 
     def wake(self) -> None:
         asyncio.SelectorEventLoop.call_soon(self, self.work, context=Context())
@@ -86,7 +95,8 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         if (process := PROCESS.get()) is None:
             return super().run_in_executor(executor, work, *args)
         done = self.create_future()
-        self.call_at(self.soon_after(self.time() + process.storage.delay_s, 3), _do, process, done, work, args)
+        place = place_of_frame(sys._getframe()) if process.is_watched else None  # noqa: SLF001 (it is documented)
+        self.call_at(self.soon_after(self.time() + process.storage.delay_s, 3), _do, process, done, work, args, place)
         return done
 
     def add_signal_handler(self, number: int, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
@@ -96,8 +106,10 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
             process.handlers[number] = lambda: callback(*args)
 
 
-def _do(process: Process, done: asyncio.Future[Any], work: Callable[..., Any], args: Any) -> None:
-    process.is_in_thread = True
+def _do(
+    process: Process, done: asyncio.Future[Any], work: Callable[..., Any], args: Any, place: FrameSummary | None
+) -> None:
+    process.is_in_thread, process.thread_place = True, place
     try:
         result = work(*args)
     except Exception as error:
@@ -107,4 +119,4 @@ def _do(process: Process, done: asyncio.Future[Any], work: Callable[..., Any], a
         if not done.cancelled():
             done.set_result(result)
     finally:
-        process.is_in_thread = False
+        process.is_in_thread, process.thread_place = False, None

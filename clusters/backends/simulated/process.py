@@ -10,6 +10,8 @@ import traceback
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from datetime import datetime
+from gc import freeze  # the real one, also while calls.py replaces it
+from pathlib import Path
 from random import Random
 from types import FrameType
 from typing import Any, Final, NoReturn, Protocol
@@ -53,6 +55,7 @@ class Machine(Protocol):
     """Where a process runs."""
 
     ip: str
+    folder: str
 
     def log(self, line: str) -> None:
         """Take a line that the program has printed."""
@@ -77,7 +80,9 @@ class Process(Gate):
         seed: of its random choices.
 
     Attributes:
+        folder: in which it may write, without symbolic links.
         is_in_thread: the code that runs now stands for another thread.
+        thread_place: the line of a user's program that gave this thread its work.
         opened: its connections, and the files that it writes.
         files: by descriptor, those from `os.open` that are certainly still open. It saves system calls.
         handles: its other files and its databases. They may hold locks, and close themselves if it drops them.
@@ -90,7 +95,9 @@ class Process(Gate):
     def __init__(self, loop: Agenda, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
         super().__init__(loop)
         self.ip, self.clock, self.storage = machine.ip, clock, storage
+        self.folder = Path(machine.folder).resolve()
         self.is_in_thread = False
+        self.thread_place: traceback.FrameSummary | None = None
         self._modules: OwnModules | None = None
         self.handles: WeakSet[Opened] = WeakSet()
         self.opened: dict[Opened, None] = {}  # in their order, so that a run replays exactly
@@ -167,7 +174,7 @@ class Process(Gate):
             call: what the program called.
             instead: what it can use in its place.
         """
-        place = place_of_frame(sys._getframe())  # noqa: SLF001 (it is documented)
+        place = place_of_frame(sys._getframe()) or self.thread_place  # noqa: SLF001 (it is documented)
         what = f"{_CALLED} {call}" + (f" at {place.filename}:{place.lineno}" if place else "")
         self._machine.misused(what, instead)
         if self.is_alive:
@@ -198,7 +205,12 @@ class Process(Gate):
         """Take note of a task that runs in this process."""
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001 (it ends with the process)
         self.tasks[task] = None
-        task.add_done_callback(lambda ended: self.tasks.pop(ended, None))
+        task.add_done_callback(self._forget)
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        self.tasks.pop(task, None)
+        if not (self.is_alive or task.cancelled()):
+            task.exception()  # or asyncio would print it: `finally` blocks run after the kill, and fail at files
 
     def signal(self, number: int) -> bool:
         """Let the program handle a signal. Return False if it does not."""
@@ -210,6 +222,8 @@ class Process(Gate):
     def end(self) -> None:
         """End at once, as with SIGKILL."""
         self.is_alive = False
+        if self.is_watched:
+            freeze()  # until the loop closes. Otherwise a `__del__` could write old data into the successor's files
         self.resume()  # its tasks must end now, and not when the garbage collector finds them
         self.listening.clear()
         for each in reversed([*self.opened, *self.handles]):  # a file object before its descriptor

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import importlib.util
+import inspect
+import re
 import runpy
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -14,6 +17,9 @@ from kingslayer.errors import ContractError
 
 ENTRY: Final = "simulated"
 """A program that can be simulated has this coroutine."""
+
+_SWITCH: Final = re.compile(r"-[BEIOPbqsu]+")
+"""Options of Python itself, such as -u. A simulation ignores them."""
 
 Program = Callable[[Sequence[str], Mapping[str, str]], Coroutine[Any, Any, int | None]]
 """Runs a program. It takes its arguments and its environment, and returns the exit code."""
@@ -30,10 +36,12 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     Raises:
         ContractError: the program cannot be simulated.
     """
-    if not Path(argv[0]).name.startswith("python") or len(argv) < 2:
-        raise ContractError(f"{argv[0]} cannot be simulated: it is no program of Python", "use another --backend")
-    is_module = argv[1] == "-m"
-    name, arguments = (argv[2], argv[3:]) if is_module else (argv[1], argv[2:])
+    words = [*dropwhile(_SWITCH.fullmatch, argv[1:])]
+    is_module = words[:1] == ["-m"]
+    if not Path(argv[0]).name.startswith("python") or len(words) <= is_module:
+        hint = "start it as `python3 FILE` or `python3 -m MODULE`, or use another --backend"
+        raise ContractError(f"{argv[0]} cannot be simulated: it is no call of Python with a program", hint)
+    name, *arguments = words[is_module:]
     place = place_of(importlib.util.find_spec(name.partition(".")[0])) if is_module else Path(name)
     if place is None or not place.exists():
         hint = "give the whole path of a file, or a module that kingslayer can import"
@@ -48,6 +56,11 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     if ENTRY not in module:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
         raise ContractError(message, "docs/how-to-simulate.md shows an example")
+    try:
+        inspect.signature(module[ENTRY]).bind(arguments, {})
+    except TypeError:
+        hint = f"define it as `async def {ENTRY}(arguments, environment)`"
+        raise ContractError(f"{name} cannot be simulated: {ENTRY} does not take two arguments", hint) from None
     return cast(Program, module[ENTRY]), arguments, modules
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
+import gc
 import logging
 import os
 import signal
@@ -147,7 +149,11 @@ def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
         ("datetime.datetime.now()", r"datetime.now\(\) at .*n2.py:4\n  hint: use datetime.fromtimestamp"),
         ("import posix; posix.fsync(1)", "fsync"),
         ("threading.Thread().start()", "Thread.start"),
-        ("open('data', 'w')", r"open\('data'\), with a relative path"),
+        ("open('data', 'w')", r"open\('data'\), outside of its node's folder"),
+        ("open(path + '/../../shared', 'w')", "open.*outside of its node's folder"),
+        ("os.rename(path, 'data')", r"os.rename\('data'\)"),
+        ("import mmap; file = open(path, 'w+b'); file.truncate(9); mmap.mmap(file.fileno(), 9)", "mmap"),
+        ("await asyncio.to_thread(threading.Event().wait, 9)", r"threading.Condition.wait\(\) at .*n2.py:4"),
         ("os.chdir('.')", "os.chdir"),
         ("os.kill(os.getpid(), 0)", "os.kill"),
         ("asyncio.get_running_loop().stop()", "loop.stop"),
@@ -203,7 +209,7 @@ def test_globals_die_with_their_process(as_module: bool, tmp_path: Path, monkeyp
 
     async def work(nodes: list[SimulatedNode]) -> bytes:
         for _ in range(2):
-            await nodes[1].start(["python3", *(["-m", program.stem] if as_module else [str(program)])])
+            await nodes[1].start(["python3", "-u", *(["-m", program.stem] if as_module else [str(program)])])
             await asyncio.sleep(1)
         return await nodes[1].read("server.log")
 
@@ -231,6 +237,31 @@ def test_each_process_configures_its_own_logging(tmp_path: Path) -> None:
 def test_a_log_does_not_name_the_folder_of_the_run(tmp_path: Path) -> None:
     """A history that quotes the log is the same in each run."""
     assert on_nodes(tmp_path, lambda nodes: does(nodes[1], "print(path)")) == ["n2/data"]
+
+
+def test_a_killed_process_does_nothing_later(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """Its `finally` blocks, finalizers and handlers of atexit neither change a file nor reach the terminal."""
+    handlers = atexit._ncallbacks()
+
+    async def work(nodes: list[SimulatedNode]) -> bool:
+        await does(
+            nodes[1],
+            "import atexit; atexit.register(print)",
+            "class Late: __del__ = lambda _: os.path.exists(os.path.dirname(path)) and open(path, 'w').close()",
+            "late = Late(); late.cycle = late",
+            "async def clean():",
+            "  try: await asyncio.sleep(9)",
+            "  finally: os.remove(path)",
+            "task = asyncio.create_task(clean()); await asyncio.sleep(9)",
+        )
+        await nodes[1].signal(signal.SIGKILL)
+        await asyncio.sleep(20)
+        gc.collect()
+        return Path(nodes[1].folder, "data").exists()
+
+    assert not on_nodes(tmp_path, work)
+    gc.collect()
+    assert (caplog.text, atexit._ncallbacks()) == ("", handlers)
 
 
 def test_a_killed_process_holds_no_lock(tmp_path: Path) -> None:

@@ -81,7 +81,7 @@ def test_an_unknown_backend() -> None:
     assert "docker, netns, ssh, memory" in caught.value.hint
     with pytest.raises(UsageError, match="memory does not run on docker") as caught:
         choose_backend("docker", Memory(), "test")
-    assert caught.value.hint == "choose one of memory"
+    assert caught.value.hint == "choose one of its `backends`: memory"
 
 
 class Broken:
