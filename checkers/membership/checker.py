@@ -28,7 +28,7 @@ class MemberViews:
       may be old, but it never goes back while the node's server runs.
     - `leader`, whose ok completion is a name or null.
 
-    The fault `membership` adds and removes nodes, too.
+    The faults `membership` and `damage` add and remove nodes, too.
 
     Detects:
 

@@ -17,6 +17,9 @@ from kingslayer.checkers.membership.words import call_of, name_of, proof
 MAX_NAMED: Final = 4
 """A finding names so many other operations that prove it."""
 
+CHANGE_MEMBERS: Final = ("membership", "damage")
+"""These faults remove a node, and add it again as a new member."""
+
 _BEFORE: Final = -1
 """The place of what was before the first event."""
 
@@ -94,7 +97,7 @@ class _FirstBounds:
     def __init__(self, members: MemberHistory, lists: _Lists) -> None:
         self._members = members
         self._lists = lists
-        self._faults = [fault for fault in members.history.faults if fault.kind == "membership"]
+        self._faults = [fault for fault in members.history.faults if fault.kind in CHANGE_MEMBERS]
         begins = [fault.inject_ns for fault in self._faults]
         self._since = place(members.history, min(begins)) if begins else FOREVER
         self._joins, self._leaves = by_name(members.joins), by_name(members.leaves)
@@ -132,7 +135,7 @@ class _FirstBounds:
         return Bounds(min(first, self._since) if by_fault else first, FOREVER + 1)
 
     def _may_be_changed(self, names: set[str]) -> bool:
-        """Return whether the fault "membership" may have added or removed a member.
+        """Return whether a fault may have added or removed a member.
 
         That is a node that it may have hit, or a member whose name nobody knows.
         """

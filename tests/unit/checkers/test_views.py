@@ -161,6 +161,11 @@ PAIRS: list[tuple[str, Sequence[Did | list[Did]], Sequence[Did | list[Did]]]] = 
         (members(NODES, 0, 1), fault("membership", 2, 5, ["n2"]), members("1:n1", 3, 4), members("1:n1 7:n2", 6, 7)),
     ),
     (
+        "missing member",  # a damaged node is replaced by a new member; a killed one stays a member
+        (members(NODES, 0, 1), fault("kill", 2, 5, ["n2"]), members("1:n1", 3, 4), members(NODES, 6, 7)),
+        (members(NODES, 0, 1), fault("damage", 2, 5, ["n2"]), members("1:n1", 3, 4), members("1:n1 7:n2", 6, 7)),
+    ),
+    (
         "view went back",  # a server that is killed may have forgotten what it had shown; a paused one has not
         (
             join("s3", 3, 0, 1),
