@@ -57,6 +57,9 @@ class Session:
         options = {"seed": config.seed} | config.options
         system = _conforming(make_system(config.system, config.version, options), config.system)
         backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)
+        if not (config.rate or getattr(system, "has_programs", True)):
+            what = f"--rate 0 would never end, because the operations of {system.name} take no virtual time"
+            raise UsageError(what, "give a rate, such as --rate 1000")
         return cls(system, backend, ())
 
     @classmethod

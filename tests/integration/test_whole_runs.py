@@ -214,7 +214,7 @@ def test_a_full_disk_ends_the_run_with_one_error(tmp_path: Path) -> None:
     """Where the history cannot grow, the run ends with exit 4 and one error, and what was written checks."""
     limit = 200_000
     done = subprocess.run(
-        [COMMAND, "run", "memory", "--rate", "0", "--nemesis", "pause", "--time-limit", "20"],
+        [COMMAND, "run", "memory", "--rate", "1000", "--nemesis", "pause", "--time-limit", "20"],
         cwd=tmp_path,
         capture_output=True,
         text=True,
