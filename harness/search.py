@@ -8,15 +8,17 @@ import os
 import signal
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Generator, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import cycle
+from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
+from kingslayer.clusters.agent.processes import die_with
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, ContractError, UsageError, describe
 from kingslayer.harness import session
@@ -101,11 +103,11 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
         pipes = []
         for job in range(jobs):
             ours, theirs = context.Pipe(duplex=False)
-            worker = context.Process(target=_work, args=(configs[job::jobs], theirs))
-            with theirs:
+            worker = context.Process(target=_work, args=(configs[job::jobs], theirs, os.getpid()))
+            with theirs, _ctrl_c_held():
                 worker.start()
-            stack.callback(worker.join)
-            stack.callback(worker.terminate)
+                stack.callback(worker.join)
+                stack.callback(worker.terminate)
             pipes.append(stack.enter_context(ours))
         for config, pipe in zip(configs, cycle(pipes)):
             try:
@@ -114,12 +116,25 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
                 raise ClusterError("the process of a run has died", f"try it alone: {config.command()}") from None
 
 
-def _work(configs: Sequence[RunConfig], results: Connection) -> None:
+@contextmanager
+def _ctrl_c_held() -> Iterator[None]:
+    """Hold Ctrl-C back. A process that starts inside the block inherits that, so its imports print no traceback."""
+    resource_tracker.ensure_running()  # its start lets Ctrl-C through again
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def _work(configs: Sequence[RunConfig], results: Connection, parent_pid: int) -> None:
     """Do runs for as long as somebody reads their results."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
     os.setpgrp()  # Ctrl-C is for the parent
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with suppress(BrokenPipeError, KeyboardInterrupt):
+        die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         for config in configs:
             with tempfile.TemporaryDirectory() as store:
                 try:

@@ -73,10 +73,10 @@ def judge(states: list[str]) -> str:
     return "paused" if alive and set(alive) == {"T"} else "running"
 
 
-def die_with(agent_pid: int) -> None:
-    """In a forked child: make it end with the agent, even if that is killed by SIGKILL."""
-    LIBC.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != agent_pid:
+def die_with(parent_pid: int, number: int = signal.SIGKILL) -> None:
+    """In a child: let it get this signal when its parent ends, even if that is killed by SIGKILL."""
+    LIBC.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0)
+    if os.getppid() != parent_pid:
         os._exit(127)
 
 

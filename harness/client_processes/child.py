@@ -7,21 +7,19 @@ ends when its harness ends.
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
+from kingslayer.clusters.agent.processes import die_with
 from kingslayer.errors import ClientError, Definite, Indefinite, OpError, describe, is_unexpected, traceback_of
 from kingslayer.harness.client_processes.frames import ALIVE, Answer, Ask, Cancel, Forget, decode, encode
 from kingslayer.harness.hooks import contained
 from kingslayer.harness.registry import make_system
 from kingslayer.harness.team_facets import facet_factory
-
-_PR_SET_PDEATHSIG: Final = 1
 
 
 @dataclass(frozen=True)
@@ -131,10 +129,7 @@ async def _serve() -> None:
     transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, os.fdopen(1, "wb"))
     writer = asyncio.StreamWriter(transport, protocol, None, loop)
     setting: Setting = await decode(reader)
-    # A frozen process cannot notice that its harness has ended. The kernel kills it instead.
-    ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != setting.harness:
-        return
+    die_with(setting.harness)  # a frozen process cannot notice that its harness has ended
     child = _Child(setting, writer)
     writer.write(encode(Answer(0)))
     while True:

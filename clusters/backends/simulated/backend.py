@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
 
+from kingslayer.clusters.backends import leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode, Network
 from kingslayer.clusters.backends.simulated.clock import Clock
@@ -157,6 +158,7 @@ class SimulatedBackend(MemoryBackend):
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
             hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="memory") simulate'
             raise UsageError("simulated programs need a run of their own", hint)
+        leftovers.sweep_files()
         self._files = self._files or ActiveRun(self._run_id)
         loop.links = self._network = SimulatedNetwork(loop)
         self.harness = _Harness(CLIENTS, Interface(CLIENTS, self._network.links, self._network.touch))

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -66,6 +68,18 @@ def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
     found = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 4, found.stderr
     assert "a verdict needs" in found.stdout
+
+
+def test_a_killed_search_leaves_nothing(tmp_path: Path) -> None:
+    """Its worker ends in the middle of a long run, and removes its files."""
+    (temporary := tmp_path / "tmp").mkdir()
+    argv = [KINGSLAYER, "run", "memory", "--nemesis", "none", "--rate", "1", "--time-limit", "1e7", "--seeds", "1"]
+    with subprocess.Popen(argv, env=os.environ | {"TMPDIR": str(temporary)}, stderr=subprocess.PIPE) as search:
+        while search.poll() is None and not any(temporary.rglob("history.jsonl")):
+            time.sleep(0.02)
+        search.kill()
+        assert search.communicate(timeout=20)[1] == b""  # the pipe stays open while the worker lives
+    assert (search.returncode, [*temporary.iterdir()]) == (-signal.SIGKILL, [])
 
 
 def test_a_mistake_in_every_run_ends_a_search_soon(tmp_path: Path) -> None:
