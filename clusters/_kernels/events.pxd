@@ -9,7 +9,9 @@ cdef class Call:
     cpdef make(self)
 
 cdef class Agenda:
-    cdef double now_s, _step_s
+    cdef readonly double now_s
+    cdef public double shift_s
+    cdef double _step_s
     cdef object calls, _draw, nobody
     cdef dict _timers
     cdef list _times

@@ -55,10 +55,15 @@ class Agenda:
     Args:
         step_s: delays end at multiples of this.
         draw: returns a random number from 0 to 1.
+
+    Attributes:
+        now_s: the true time.
+        shift_s: how far the clock of the code that runs now is ahead of it. `time` and `call_at` use that clock.
     """
 
     def __init__(self, step_s: float, draw: Callable[[], float]) -> None:
         self.now_s, self._step_s, self._draw = 1000.0, step_s, draw
+        self.shift_s = 0.0
         self.calls: deque[Call] = deque()
         self._timers: dict[float, list[Call]] = {}
         self._times: list[float] = []  # those of the timers, as a heap
@@ -74,7 +79,7 @@ class Agenda:
         raise NotImplementedError
 
     def time(self) -> float:
-        return self.now_s
+        return self.now_s + self.shift_s
 
     def time_ns(self) -> int:
         return round(self.now_s * 1e9)
@@ -89,13 +94,17 @@ class Agenda:
         return self.add(Call(callback, args, copy_context() if context is None else context, None))
 
     def call_at(self, when: Any, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.add(Call(callback, args, copy_context() if context is None else context, when))
+        return self.add(Call(callback, args, copy_context() if context is None else context, when - self.shift_s))
 
     def call_later(self, delay: Any, callback: Any, *args: Any, context: Any = None) -> Any:
         return self.add(Call(callback, args, copy_context() if context is None else context, self.now_s + delay))
 
+    def inside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
+        """Call something in the process that runs now, at a true time."""
+        self.add(Call(callback, args, copy_context(), when))
+
     def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
-        """Call something that belongs to no process, at a time."""
+        """Call something that belongs to no process, at a true time."""
         self.add(Call(callback, args, self.nobody, when))
 
     def in_process(self, process: Gate | None, callback: Callable[..., Any], *args: Any) -> None:

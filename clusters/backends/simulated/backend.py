@@ -62,7 +62,7 @@ class SimulatedNode(MemoryNode):
         self._storage = Storage()
         self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
         boot_s = self._loop.random.uniform(0, 1e6)
-        self.clock = Clock(self._loop.time, boot_s, lambda: self._process.context if self._process else None)
+        self.clock = Clock(self._loop, boot_s, lambda: self._process.context if self._process else None)
         self.files = Files(self.folder, self._storage)
         tester = self._new_process()
         tester.folder = tester.folder.parent  # its file must not be among those of the server
@@ -101,7 +101,7 @@ class SimulatedNode(MemoryNode):
         shutil.rmtree(self.folder, ignore_errors=True)
 
     async def ends(self) -> Sequence[ServerEnd]:
-        now_s = self._loop.time()
+        now_s = self._loop.now_s
         return [ServerEnd(round((now_s - end_s) * 1e9), code, exception) for end_s, code, exception in self._ends]
 
     async def condition(self) -> Mapping[str, Sequence[str]]:
@@ -118,7 +118,7 @@ class SimulatedNode(MemoryNode):
     def ended(self, code: int, exception: str = "") -> None:
         """See process.Machine. An end because of a refused call is no crash of the system."""
         if not self._misuse.done():
-            self._ends.append((self._loop.time(), code, exception.replace(self.folder, self.name)))
+            self._ends.append((self._loop.now_s, code, exception.replace(self.folder, self.name)))
         self._become("dead")
 
     def misused(self, what: str, instead: str) -> None:

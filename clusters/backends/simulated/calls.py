@@ -8,6 +8,7 @@ import gc
 import mmap
 import os
 import random
+import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -38,9 +39,10 @@ COLLECT_EVERY: Final = 50_000
 
 
 def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
-    for name in ("localtime", "gmtime"):
+    for name in ("localtime", "gmtime", "ctime"):
         yield time, name, lambda _, real, at=None: real(time.time() if at is None else at)
     yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())
+    yield time, "asctime", lambda _, real, at=None: real(at or time.localtime())
 
 
 def _wait(process: Process, real: Any, condition: Condition, timeout: float | None = None) -> Any:
@@ -48,6 +50,15 @@ def _wait(process: Process, real: Any, condition: Condition, timeout: float | No
     if timeout is None or timeout > 0:
         process.refuse("threading.Condition.wait()", "the queues, events and locks of asyncio")
     return real(condition, timeout)
+
+
+def _handle_signal(process: Process, _: Any, number: int, handler: Any) -> Any:
+    """Give the handler to the simulated process. The real signals are for kingslayer."""
+    if handler is signal.SIG_DFL:
+        process.handlers.pop(number, None)
+    else:
+        process.handlers[number] = partial(handler, number, None) if callable(handler) else lambda: None
+    return signal.SIG_DFL
 
 
 def _at_exit(_: Process, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
@@ -61,6 +72,7 @@ _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
     (time, "sleep", lambda process, _, seconds: process.refuse(f"time.sleep({seconds})", "asyncio.sleep")),
     (Thread, "start", lambda process, *_: process.refuse("Thread.start()", _THREADS)),  # not every Python audits it
     (Condition, "wait", _wait),
+    (signal, "signal", _handle_signal),
     (atexit, "register", _at_exit),
     (asyncio, "all_tasks", lambda process, *_, **__: set(process.tasks)),
     (os, "urandom", lambda process, _, count: process.random.randbytes(count)),

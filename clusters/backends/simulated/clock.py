@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextvars import Context
 from typing import Final
 
+from kingslayer.clusters._kernels.events import Agenda
 from kingslayer.parts import ProcessClocks, Reading
 
 EPOCH_S: Final = 1_700_000_000.0
@@ -19,13 +20,13 @@ class Clock:
     """Implements kingslayer.parts.Clock. Timers of asyncio keep the true time.
 
     Args:
-        now_s: returns the virtual time.
+        loop: has the true time.
         boot_s: what the monotonic clock shows at the virtual time 0.
         server: returns the context of the server's process; None if it is dead.
     """
 
-    def __init__(self, now_s: Callable[[], float], boot_s: float, server: Callable[[], Context | None]) -> None:
-        self._now_s, self._server = now_s, server
+    def __init__(self, loop: Agenda, boot_s: float, server: Callable[[], Context | None]) -> None:
+        self._loop, self._server = loop, server
         self._zeros_s = {"realtime": EPOCH_S, "monotonic": boot_s}
         self._steps: Sequence[tuple[float, int, float]] = ()
         self._skewed: Sequence[str] = ()
@@ -33,11 +34,11 @@ class Clock:
 
     def show_s(self, name: str) -> float:
         """Return what the clock "realtime" or "monotonic" shows."""
-        true_s = self._now_s() + self._zeros_s[name]
+        true_s = self._loop.now_s + self._zeros_s[name]
         return true_s + self._offset_ns(name) / 1e9 if self._skewed else true_s
 
     async def skew(self, steps: Sequence[tuple[float, int, float]], clocks: Sequence[str]) -> None:
-        self._steps, self._skewed, self._since_s = steps, clocks, self._now_s()
+        self._steps, self._skewed, self._since_s = steps, clocks, self._loop.now_s
 
     async def restore(self) -> None:
         self._skewed = ()
@@ -47,14 +48,14 @@ class Clock:
             return []
         readings = {}
         for name, read in (("realtime", time.time), ("monotonic", time.monotonic)):
-            offset_s = context.run(read) - self._zeros_s[name] - self._now_s()
+            offset_s = context.run(read) - self._zeros_s[name] - self._loop.now_s
             readings[name] = Reading(round(offset_s * 1e9), _ERROR_NS, self._offset_ns(name))
         return [ProcessClocks(1, not self._skewed, readings)]
 
     def _offset_ns(self, name: str) -> int:
         if name not in self._skewed:
             return 0
-        passed_s = self._now_s() - self._since_s
+        passed_s = self._loop.now_s - self._since_s
         if len(self._steps) > 1:
             passed_s %= sum(length_s for length_s, _, _ in self._steps)
         at = 0

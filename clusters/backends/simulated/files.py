@@ -147,6 +147,7 @@ REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (os, "dup2", _duplicate),
     (os, "write", _write),
     (os, "pwrite", _write),
+    (os, "writev", lambda _, __, descriptor, parts: os.write(descriptor, b"".join(parts))),
     (os, "ftruncate", _truncate),
     (os, "fsync", _flush),
     (os, "fdatasync", _flush),

@@ -12,6 +12,7 @@ from contextvars import Context
 from random import Random
 from traceback import FrameSummary
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from kingslayer.clusters._kernels.events import Agenda, Call
 from kingslayer.clusters.backends.simulated import tcp
@@ -44,6 +45,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         self.links: tcp.Links | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
         self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
+        self._busy_until_s: WeakKeyDictionary[Any, float] = WeakKeyDictionary()  # by executor
         Agenda.__init__(self, self.random.choice(STEPS_S), self.random.random)
         asyncio.SelectorEventLoop.__init__(self)
         self._zero_s = time.monotonic() - self.time()
@@ -83,12 +85,15 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     async def create_connection(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]
         if self.links is None:
             raise OSError(errno.ENETUNREACH, f"{host}:{port}: there are no simulated machines")
-        return await tcp.connect(self, self.links, factory, host, port)
+        return await tcp.connect(self, self.links, factory, host, int(port))
 
     async def create_server(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]
         process = PROCESS.get()
         assert process is not None, "only simulated processes serve"
-        return tcp.listen(process, port, factory)
+        server = tcp.Server(process, host, int(port or 0), factory)
+        if options.get("start_serving", True):
+            await server.start_serving()
+        return server
 
     def run_in_executor(self, executor: Any, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
         """Do work of a process after some time, without a thread."""
@@ -96,8 +101,23 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
             return super().run_in_executor(executor, work, *args)
         done = self.create_future()
         place = place_of_frame(sys._getframe()) if process.is_watched else None  # noqa: SLF001 (it is documented)
-        self.call_at(self.soon_after(self.time() + process.storage.delay_s, 3), _do, process, done, work, args, place)
+        at_s = self.soon_after(self.now_s + process.storage.delay_s, 3)
+        if getattr(executor, "_max_workers", None) == 1:  # one thread works in order
+            at_s = self._busy_until_s[executor] = max(at_s, self._busy_until_s.get(executor, 0.0))
+        self.inside(at_s, _do, process, done, work, args, place)
         return done
+
+    def set_exception_handler(self, handler: Any) -> None:
+        if (process := PROCESS.get()) is None:
+            super().set_exception_handler(handler)
+        else:
+            process.exception_handler = handler
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if (process := PROCESS.get()) is None or process.exception_handler is None:
+            super().call_exception_handler(context)
+        else:
+            process.exception_handler(self, context)
 
     def add_signal_handler(self, number: int, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         if (process := PROCESS.get()) is None:

@@ -89,6 +89,7 @@ class Process(Gate):
         tasks: its tasks that have not ended.
         listening: by port, what listens there.
         handlers: by number, what handles a signal.
+        exception_handler: what it gave to `loop.set_exception_handler`.
         random: for what the program gets from the operating system as random.
     """
 
@@ -104,6 +105,7 @@ class Process(Gate):
         self.files: dict[int, File] = {}
         self.listening: dict[int, Any] = {}
         self.handlers: dict[int, Callable[[], object]] = {}
+        self.exception_handler: Callable[..., object] | None = None
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
         self._loop, self._machine = loop, machine
         self._busy_calls = 0
@@ -126,7 +128,7 @@ class Process(Gate):
         try:
             code = await program or 0
         except SystemExit as error:
-            code = error.code if isinstance(error.code, int) else FAILED
+            code = _code_of(error)
         except Exception as error:
             self.log(traceback.format_exc())
             code, exception = FAILED, describe(error)
@@ -137,16 +139,20 @@ class Process(Gate):
         if not isinstance(error, SystemExit):
             self.log("".join(traceback.format_exception(error)))
         elif self.is_alive:
-            self._machine.ended(error.code if isinstance(error.code, int) else FAILED)
+            self._machine.ended(_code_of(error))
 
     def watch(self, call: Call) -> None:
         assert self._modules is not None
-        with self._modules:
-            self._watch(call)
+        self._loop.shift_s = self.clock.show_s("monotonic") - self._loop.now_s  # loop.time() is time.monotonic()
+        try:
+            with self._modules:
+                self._watch(call)
+        finally:
+            self._loop.shift_s = 0.0
 
     def _watch(self, call: Call) -> None:
         """Make a call, and refuse what calls.py cannot see."""
-        now_s = self._loop.time()
+        now_s = self._loop.now_s
         self._busy_calls = self._busy_calls + 1 if now_s == self._busy_s else 0
         self._busy_s = now_s
         if self._busy_calls == BUSY_CALLS_MAX and self.is_alive:
@@ -193,7 +199,7 @@ class Process(Gate):
             self.storage.delayed += 1
             if not self.is_in_thread:
                 self.stop()
-                self._loop.outside(self._loop.time() + self.storage.delay_s, self.resume)
+                self._loop.outside(self._loop.now_s + self.storage.delay_s, self.resume)
 
     def log(self, text: str) -> None:
         """Add text to the log of the process."""
@@ -231,3 +237,7 @@ class Process(Gate):
         self.opened.clear()
         for task in [*self.tasks]:
             task.cancel()
+
+
+def _code_of(error: SystemExit) -> int:
+    return 0 if error.code is None else error.code if isinstance(error.code, int) else FAILED

@@ -5,9 +5,10 @@ from __future__ import annotations
 import importlib.util
 import inspect
 import re
-import runpy
+import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, redirect_stdout
+from importlib.machinery import SourceFileLoader
 from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final, cast
@@ -46,10 +47,12 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     if place is None or not place.exists():
         hint = "give the whole path of a file, or a module that kingslayer can import"
         raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
+    if place.is_dir() and not is_module:
+        name = str(place := place / "__main__.py")
     modules = None if name.startswith("kingslayer.") else OwnModules(place)
     try:
-        with modules or nullcontext():
-            module = _import_main(name) if is_module else runpy.run_path(name)
+        with modules or nullcontext(), redirect_stdout(sys.stderr):  # stdout is for the verdict
+            module = _import_main(name) if is_module else _import_script(name)
     except SyntaxError as error:
         where = f"{error.filename}:{error.lineno}"
         raise ContractError(f"{name} cannot be simulated: {error.msg} at {where}", "correct that line") from None
@@ -69,4 +72,14 @@ def _import_main(name: str) -> Mapping[str, Any]:
     module = importlib.import_module(name)
     if hasattr(module, "__path__") and importlib.util.find_spec(f"{name}.__main__"):
         module = importlib.import_module(f"{name}.__main__")
+    return vars(module)
+
+
+def _import_script(path: str) -> Mapping[str, Any]:
+    """Return the globals of a script. It becomes a module, so that `pickle` finds its classes."""
+    loader = SourceFileLoader("__simulated__", path)
+    spec = importlib.util.spec_from_loader(loader.name, loader)
+    assert spec is not None
+    module = sys.modules[loader.name] = importlib.util.module_from_spec(spec)
+    exec(compile(loader.get_data(path), path, "exec", dont_inherit=True), vars(module))  # noqa: S102 (the user's program)
     return vars(module)

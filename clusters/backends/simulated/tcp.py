@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 from types import SimpleNamespace
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kingslayer.clusters._kernels.events import BUFFER_BYTES_MAX, Agenda, Pipe
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
 Address = tuple[str, int]
+LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 
 
 class Links(Protocol):
@@ -37,7 +38,7 @@ def _pipe(loop: Agenda, links: Links, source: str, target: str, reader: Process 
         if link.is_cut:
             links.when_changed(partial(when_open, send_again))
         else:
-            loop.outside(loop.time() + links.random.uniform(0, AGAIN_S), send_again)
+            loop.outside(loop.now_s + links.random.uniform(0, AGAIN_S), send_again)
 
     return Pipe(loop, link, when_open, reader)
 
@@ -154,7 +155,7 @@ class End(asyncio.Transport):
     def check_later(self) -> None:
         """Look after the limit of silence whether all that was written until now has arrived."""
         self._out.is_timed = False
-        self._loop.outside(self._loop.time() + self._silence_s, self._check_arrival, self._out.sent)
+        self._loop.outside(self._loop.now_s + self._silence_s, self._check_arrival, self._out.sent)
 
     def lose(self, error: Exception | None) -> None:
         """End this side of the connection."""
@@ -226,8 +227,18 @@ class End(asyncio.Transport):
 class _Socket:
     """What programs can ask of the socket of a connection."""
 
+    family, type = socket.AF_INET, socket.SOCK_STREAM
+
     def __init__(self, end: End) -> None:
         self._end = end
+
+    def getsockname(self) -> Any:
+        """Return the address and the port of this end."""
+        return self._end.get_extra_info("sockname")
+
+    def getpeername(self) -> Any:
+        """Return the address and the port of the other end."""
+        return self._end.get_extra_info("peername")
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
         """Note the limit for unconfirmed data, and ignore all other options."""
@@ -236,41 +247,54 @@ class _Socket:
 
 
 class Server(asyncio.AbstractServer):
-    """What listens at a port."""
+    """What has a port of a process.
 
-    def __init__(self, process: Process, port: int) -> None:
-        self._process, self._port = process, port
+    Args:
+        process, host, port: where it listens.
+        factory: makes the protocol of each connection.
+
+    Raises:
+        OSError: the process uses this port already.
+    """
+
+    def __init__(self, process: Process, host: object, port: int, factory: Callable[[], Any]) -> None:
+        if port in process.listening:
+            raise OSError(98, f"address already in use: port {port}")
+        process.listening[port] = self
+        self.factory = factory
         self.sockets = (SimpleNamespace(getsockname=lambda: (process.ip, port)),)
+        self._process, self._port, self._is_local = process, port, host in LOOPBACK
+        self._has_started = False
+        self._closed = asyncio.Event()
+
+    def accepts(self, source: str) -> bool:
+        """Return whether it takes a connection from this address now."""
+        return self.is_serving() and (source == self._process.ip or not self._is_local)
 
     def close(self) -> None:
-        self._process.listening.pop(self._port, None)
+        if not self._closed.is_set():
+            self._process.listening.pop(self._port, None)
+            self._closed.set()
 
     def is_serving(self) -> bool:
-        return self._port in self._process.listening
+        return self._has_started and not self._closed.is_set()
 
     async def start_serving(self) -> None:
-        """Do nothing: it serves already."""
+        self._has_started = True
 
     async def serve_forever(self) -> None:
-        await asyncio.Event().wait()
+        await self.start_serving()
+        try:
+            await self.wait_closed()
+        finally:
+            self.close()
+        raise asyncio.CancelledError
 
     async def wait_closed(self) -> None:
-        """Do nothing: nothing is left when it is closed."""
+        await self._closed.wait()
 
     def get_loop(self) -> asyncio.AbstractEventLoop:
         return asyncio.get_running_loop()
-
-
-def listen(process: Process, port: int, factory: Callable[[], Any]) -> Server:
-    """Let a process take connections at a port.
-
-    Raises:
-        OSError: it does so already.
-    """
-    if port in process.listening:
-        raise OSError(98, f"address already in use: port {port}")
-    process.listening[port] = factory
-    return Server(process, port)
 
 
 async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: str, port: int) -> tuple[End, Any]:
@@ -281,21 +305,21 @@ async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: st
     """
     process = PROCESS.get()
     own = CLIENTS if process is None else process.ip
-    ip = own if ip in ("127.0.0.1", "localhost") else ip
-    await asyncio.sleep(loop.soon_after(loop.time()) - loop.time())
+    ip = own if ip in LOOPBACK else ip
+    await asyncio.sleep(loop.soon_after(loop.now_s) - loop.now_s)
     while links.links[own, ip].is_cut or links.links[ip, own].is_cut:
         changed = asyncio.Event()
         links.when_changed(changed.set)
         await changed.wait()
         await asyncio.sleep(links.random.uniform(0, AGAIN_S))
     server = links.processes.get(ip)
-    accept = None if server is None else server.listening.get(port)
-    if server is None or accept is None or (process is not None and not process.is_alive):
+    listener = None if server is None else server.listening.get(port)
+    if listener is None or not listener.accepts(own) or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
     here, there = (own, next(links.ports)), (ip, port)
     up, down = _pipe(loop, links, own, ip, server), _pipe(loop, links, ip, own, process)
     client_end, server_end = End(loop, process, (here, there), up, down), End(loop, server, (there, here), down, up)
-    loop.in_process(server, lambda: server_end.begin(accept()))
+    loop.in_process(server, lambda: server_end.begin(listener.factory()))
     protocol = factory()
     client_end.begin(protocol)
     return client_end, protocol

@@ -187,6 +187,7 @@ def test_only_flushed_data_survive_a_power_cut(fault: str, left: str, tmp_path: 
         await does(
             nodes[1],
             flushed,
+            "os.writev(file.fileno(), [b'a', b'b'])",
             written,
             "file.write('buffered')",
             "try: await asyncio.sleep(9)",
@@ -262,6 +263,30 @@ def test_a_killed_process_does_nothing_later(tmp_path: Path, caplog: pytest.LogC
     assert not on_nodes(tmp_path, work)
     gc.collect()
     assert (caplog.text, atexit._ncallbacks()) == ("", handlers)
+
+
+def test_a_program_keeps_its_handlers_and_classes_to_itself(tmp_path: Path) -> None:
+    """Signals and errors of the harness do not reach it, and `pickle` finds the classes of its script."""
+
+    async def work(nodes: list[SimulatedNode]) -> None:
+        assert await does(
+            nodes[1],
+            "import pickle, signal, sys; signal.signal(15, lambda *_: sys.exit())",
+            "asyncio.get_running_loop().set_exception_handler(lambda *_: print('handled'))",
+            "asyncio.get_running_loop().call_exception_handler({})",
+            "global Record; Record = type('Record', (), {}); pickle.dumps(Record())",
+            "await asyncio.start_server(print, '127.0.0.1', '81')",
+            "print(time.ctime()[-4:], time.asctime()[-4:]); await asyncio.sleep(9)",
+        ) == ["handled", "2023 2023"]
+        assert asyncio.get_running_loop().get_exception_handler() is None
+        with pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection(nodes[1].ip, 81)
+        await nodes[1].signal(signal.SIGTERM)
+        await asyncio.sleep(1)
+        assert [end.code for end in await nodes[1].ends()] == [0]
+
+    on_nodes(tmp_path, work)
+    assert "__simulated__" not in sys.modules
 
 
 def test_a_killed_process_holds_no_lock(tmp_path: Path) -> None:

@@ -1,10 +1,12 @@
-"""A simulated connection calls its protocol as a real one does. Each test runs on both."""
+"""Simulated connections, servers and threads behave as those of asyncio do. Each test runs on both."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -16,6 +18,7 @@ from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.interrupt import run
 
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[object]]
+InProgram = Callable[[Coroutine[Any, Any, Any]], Any]
 Connect = Callable[["Noting", Talk], list[Any]]
 
 
@@ -42,11 +45,28 @@ class Noting(asyncio.BaseProtocol):
 
 
 @pytest.fixture(params=["real", 1, 2, 3, 4])
-def connect(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Connect:
-    """Let a client talk to a protocol, and return its calls. A number is the seed of a simulation."""
+def in_program(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> InProgram:
+    """Run a coroutine as a part of a user's program. A number is the seed of a simulation."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
 
-    async def serve(protocol: Noting, talk: Talk) -> None:
+    async def simulate(work: Coroutine[Any, Any, Any]) -> Any:
+        backend = SimulatedBackend(f"{os.getpid():x}")
+        nodes: list[Any] = await backend.up(["n1"], [])
+        (program := tmp_path / "idle.py").write_text("import asyncio\nasync def simulated(*_): await asyncio.sleep(99)")
+        try:
+            await nodes[0].start(["python3", str(program)])
+            return await asyncio.create_task(work, context=nodes[0]._process.context.copy())
+        finally:
+            await backend.down()
+
+    return asyncio.run if request.param == "real" else lambda work: run(simulate(work), SimulatedLoop(request.param))
+
+
+@pytest.fixture
+def connect(in_program: InProgram) -> Connect:
+    """Let a client talk to a protocol, and return its calls."""
+
+    async def serve(protocol: Noting, talk: Talk) -> list[Any]:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda *_: None)
         async with await loop.create_server(lambda: protocol, "127.0.0.1", 0) as server, asyncio.timeout(10):
@@ -54,25 +74,57 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
             await talk(reader, writer)
             writer.close()
             await protocol.lost.wait()
-
-    async def simulate(protocol: Noting, talk: Talk) -> None:
-        backend = SimulatedBackend(f"{os.getpid():x}")
-        nodes: list[Any] = await backend.up(["n1"], [])
-        (program := tmp_path / "idle.py").write_text("import asyncio\nasync def simulated(*_): await asyncio.sleep(99)")
-        try:
-            await nodes[0].start(["python3", str(program)])
-            await asyncio.create_task(serve(protocol, talk), context=nodes[0]._process.context.copy())
-        finally:
-            await backend.down()
-
-    def calls(protocol: Noting, talk: Talk) -> list[Any]:
-        if request.param == "real":
-            asyncio.run(serve(protocol, talk))
-        else:
-            run(simulate(protocol, talk), SimulatedLoop(request.param))
         return protocol.calls
 
-    return calls
+    return lambda protocol, talk: in_program(serve(protocol, talk))
+
+
+def test_a_server_takes_connections_from_its_start_to_its_end(in_program: InProgram) -> None:
+    """A program may take its port first, recover its data, and serve only then."""
+
+    async def work() -> None:
+        server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, start_serving=False)
+        ip, port = server.sockets[0].getsockname()
+        with pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection(ip, port)
+        serving = asyncio.create_task(server.serve_forever())
+        await asyncio.sleep(0.01)
+        reader, writer = await asyncio.open_connection(ip, str(port))
+        assert writer.get_extra_info("socket").getpeername() == (ip, port)
+        await reader.read()
+        writer.close()
+        assert not serving.done()
+        server.close()
+        assert not (await asyncio.wait([serving], timeout=10))[1]
+
+    in_program(work())
+
+
+def test_one_thread_does_its_work_in_order(in_program: InProgram) -> None:
+    """Programs append to their logs in this way."""
+
+    async def work() -> list[int]:
+        done: list[int] = []
+        with ThreadPoolExecutor(1) as thread:
+            loop = asyncio.get_running_loop()
+            await asyncio.gather(*(loop.run_in_executor(thread, done.append, number) for number in range(50)))
+        return done
+
+    assert in_program(work()) == [*range(50)]
+
+
+def test_the_loop_has_the_monotonic_clock(in_program: InProgram) -> None:
+    """A deadline from one clock holds for the other."""
+
+    async def work() -> None:
+        assert abs(asyncio.get_running_loop().time() - time.monotonic()) < 5
+        deadline_s = time.monotonic() + 0.01
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout_at(deadline_s):
+                await asyncio.sleep(9)
+        assert time.monotonic() > deadline_s - 1e-6
+
+    in_program(work())
 
 
 def test_nothing_is_received_after_close(connect: Connect) -> None:
