@@ -5,6 +5,7 @@ cdef class Call:
     cdef readonly object callback, context, at_s
     cdef readonly tuple args
     cdef bint is_cancelled
+    cdef double shift_s
 
     cpdef make(self)
 
@@ -18,6 +19,7 @@ cdef class Agenda:
     cdef bint _is_awake, _must_stop
 
     cdef Call add(self, Call call)
+    cdef Call _add_timer(self, Call call)
     cpdef double soon_after(self, double time_s, double steps=*) except? -1
     cdef _take_timers(self)
     cdef _round(self)

@@ -30,6 +30,7 @@ class Call:
         self.callback, self.args = callback, args
         self.context, self.at_s = context, at_s
         self.is_cancelled = False
+        self.shift_s = 0.0
 
     def make(self) -> Any:
         """Make the call, in its context."""
@@ -46,7 +47,7 @@ class Call:
         return self.is_cancelled
 
     def when(self) -> Any:
-        return self.at_s
+        return self.at_s + self.shift_s
 
 
 class Agenda:
@@ -94,10 +95,16 @@ class Agenda:
         return self.add(Call(callback, args, copy_context() if context is None else context, None))
 
     def call_at(self, when: Any, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.add(Call(callback, args, copy_context() if context is None else context, when - self.shift_s))
+        context = copy_context() if context is None else context
+        return self._add_timer(Call(callback, args, context, when - self.shift_s))
 
     def call_later(self, delay: Any, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.add(Call(callback, args, copy_context() if context is None else context, self.now_s + delay))
+        context = copy_context() if context is None else context
+        return self._add_timer(Call(callback, args, context, self.now_s + delay))
+
+    def _add_timer(self, call: Call) -> Call:
+        call.shift_s = self.shift_s  # its `when` is on the clock of its owner
+        return self.add(call)
 
     def inside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
         """Call something in the process that runs now, at a true time."""

@@ -9,6 +9,7 @@ import logging
 import shutil
 import time
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kingslayer.clusters.backends import engine, engine_runs
@@ -106,8 +107,9 @@ def sweep_files() -> None:
     """
     for run_id, active in known_runs().items():
         folder = folder_of(run_id)
-        if not active and any((folder / "nodes").glob("*")):
-            shutil.rmtree(folder, ignore_errors=True)
+        with suppress(FileNotFoundError):  # another process may be removing it, too
+            if not active and any((folder / "nodes").iterdir()):
+                shutil.rmtree(folder, ignore_errors=True)
 
 
 def _unused(resources: Sequence[engine_runs.Resource]) -> set[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import signal
 from collections import defaultdict
@@ -27,6 +28,7 @@ from kingslayer.nodes import Node, ServerEnd
 from kingslayer.parts import Probes
 
 FIRST_PORT: Final = 32768
+_ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+(?=>)")
 
 
 class SimulatedNetwork(Network):
@@ -112,13 +114,17 @@ class SimulatedNode(MemoryNode):
         raise await asyncio.shield(self._misuse)
 
     def log(self, line: str) -> None:
-        """See process.Machine. The history may quote the line, so it loses the folder, which differs in each run."""
-        super().log(line.replace(self.folder, self.name))
+        """See process.Machine."""
+        super().log(self._repeatable(line))
+
+    def _repeatable(self, text: str) -> str:
+        """Return text without what differs in each run, since the history may quote it: the folder, and addresses."""
+        return _ADDRESS.sub("", text.replace(self.folder, self.name))
 
     def ended(self, code: int, exception: str = "") -> None:
         """See process.Machine. An end because of a refused call is no crash of the system."""
         if not self._misuse.done():
-            self._ends.append((self._loop.now_s, code, exception.replace(self.folder, self.name)))
+            self._ends.append((self._loop.now_s, code, self._repeatable(exception)))
         self._become("dead")
 
     def misused(self, what: str, instead: str) -> None:

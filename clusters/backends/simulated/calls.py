@@ -54,10 +54,17 @@ def _wait(process: Process, real: Any, condition: Condition, timeout: float | No
 
 def _handle_signal(process: Process, _: Any, number: int, handler: Any) -> Any:
     """Give the handler to the simulated process. The real signals are for kingslayer."""
+
+    def handle() -> None:
+        try:
+            handler(number, None)
+        except KeyboardInterrupt:  # it is meant for the program, and would end kingslayer
+            process.exit(128 + signal.SIGINT)
+
     if handler is signal.SIG_DFL:
         process.handlers.pop(number, None)
     else:
-        process.handlers[number] = partial(handler, number, None) if callable(handler) else lambda: None
+        process.handlers[number] = handle if callable(handler) else lambda: None
     return signal.SIG_DFL
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import io
 import os
+import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -142,6 +143,7 @@ def _require_own(process: Process, call: str, path: Any) -> None:
 REPLACEMENTS: list[tuple[Any, str, Replacement]] = [
     (builtins, "open", _open_object),
     (io, "open", _open_object),
+    (tempfile, "gettempdir", lambda process, _: str(process.folder)),
     (os, "open", _open),
     (os, "close", _close),
     (os, "dup2", _duplicate),

@@ -64,6 +64,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         super().close()
         if any(process.is_watched for process in self._owners):
             gc.unfreeze()  # see Process.end
+            gc.collect()  # Python would never do so by itself, because each freeze resets its counters
 
     def wake(self) -> None:
         asyncio.SelectorEventLoop.call_soon(self, self.work, context=Context())
@@ -106,6 +107,10 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
             at_s = self._busy_until_s[executor] = max(at_s, self._busy_until_s.get(executor, 0.0))
         self.inside(at_s, _do, process, done, work, args, place)
         return done
+
+    def call_soon_threadsafe(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        call_soon = super().call_soon_threadsafe if PROCESS.get() is None else self.call_soon
+        return call_soon(callback, *args, context=context)
 
     def set_exception_handler(self, handler: Any) -> None:
         if (process := PROCESS.get()) is None:

@@ -237,7 +237,8 @@ def test_each_process_configures_its_own_logging(tmp_path: Path) -> None:
 
 def test_a_log_does_not_name_the_folder_of_the_run(tmp_path: Path) -> None:
     """A history that quotes the log is the same in each run."""
-    assert on_nodes(tmp_path, lambda nodes: does(nodes[1], "print(path)")) == ["n2/data"]
+    line = "import tempfile; tempfile.TemporaryFile().close(); print(path, object(), tempfile.gettempdir())"
+    assert on_nodes(tmp_path, lambda nodes: does(nodes[1], line)) == ["n2/data <object object> n2"]
 
 
 def test_a_killed_process_does_nothing_later(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -261,8 +262,7 @@ def test_a_killed_process_does_nothing_later(tmp_path: Path, caplog: pytest.LogC
         return Path(nodes[1].folder, "data").exists()
 
     assert not on_nodes(tmp_path, work)
-    gc.collect()
-    assert (caplog.text, atexit._ncallbacks()) == ("", handlers)
+    assert (caplog.text, atexit._ncallbacks(), gc.get_freeze_count()) == ("", handlers, 0)
 
 
 def test_a_program_keeps_its_handlers_and_classes_to_itself(tmp_path: Path) -> None:

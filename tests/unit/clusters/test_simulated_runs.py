@@ -145,11 +145,13 @@ def test_a_crash_names_its_exception(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("faults", "code"), [("all", 0), ("power --option bug=no-fsync", 1)])
 def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) -> None:
-    """It is short and correct, and its bug is found."""
+    """It is short and correct, and its bug is found. The run also removes the files of an earlier, killed one."""
     folder = ROOT / "examples/simulated_locks"
     assert sum(len(path.read_text().splitlines()) for path in folder.glob("*.py")) <= 150
+    (left := tmp_path / "kingslayer/runs/killed/nodes/n1").mkdir(parents=True)
     words = f"run lock_system:LockService --nodes 1 --workload lock --nemesis {faults} --rate 20 --seed 1"
     argv = [KINGSLAYER, *words.split(), "--time-limit", "10", "--interval", "1.5", "--store", str(tmp_path)]
     found = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     assert found.returncode == code, found.stdout + found.stderr
     assert ("double grant" in found.stdout) == bool(code)
+    assert not left.exists()

@@ -117,7 +117,11 @@ def test_the_loop_has_the_monotonic_clock(in_program: InProgram) -> None:
     """A deadline from one clock holds for the other."""
 
     async def work() -> None:
-        assert abs(asyncio.get_running_loop().time() - time.monotonic()) < 5
+        loop = asyncio.get_running_loop()
+        assert abs(loop.call_later(0, int).when() - time.monotonic()) < 5
+        read = loop.create_future()
+        await asyncio.to_thread(loop.call_soon_threadsafe, lambda: read.set_result(loop.time()))
+        assert abs(await read - time.monotonic()) < 5
         deadline_s = time.monotonic() + 0.01
         with pytest.raises(TimeoutError):
             async with asyncio.timeout_at(deadline_s):
