@@ -46,9 +46,17 @@ class NeverHeals(Memory):
     def stuck(self, cut):
         async def patched(sources):
             if not sources:
-                await asyncio.sleep(1000)
+                await self.hang()
             await cut(sources)
         return patched
+    async def hang(self):
+        await asyncio.sleep(1000)
+
+class NeverHealsInRealTime(NeverHeals):
+    async def hang(self):
+        while True:  # or the seconds that a heal gets would pass before the test sends its second signal
+            time.sleep(0.01)
+            await asyncio.sleep(0.01)
 
 class BlockedWrites:
     def __init__(self, register):
@@ -165,7 +173,7 @@ def test_one_signal_is_enough_for_code_that_hangs(tmp_path: Path, system: str, u
 
 def test_a_second_signal_quits_at_once(tmp_path: Path) -> None:
     """While a fault cannot be healed, a second signal ends the command without a verdict. The history checks."""
-    words = ("stuck:NeverHeals", "--schedule", "schedule.json", "--time-limit", "300", "--json")
+    words = ("stuck:NeverHealsInRealTime", "--schedule", "schedule.json", "--time-limit", "300", "--json")
     with running(tmp_path, "active: partition", *words) as child:
         child.send_signal(signal.SIGINT)
         wait_for(tmp_path, child, "healing\n")
