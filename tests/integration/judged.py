@@ -37,8 +37,7 @@ def judged(
 ) -> Judged:
     """Run the command in a folder until enough succeeded; what it leaves on disk would be below that folder.
 
-    Every verdict is held, of each run: only one that had nothing but too little to judge is excused. So is a valid one
-    where an anomaly is expected, since a short run may miss it by chance.
+    Every verdict is held, of each run: only one that had nothing but too little to judge is excused.
 
     Args:
         words: after `kingslayer run`. The first one is the system.
@@ -52,14 +51,10 @@ def judged(
         done = subprocess.run(argv, cwd=folder, env=environment(folder, words[0]), capture_output=True, text=True)
         assert done.stdout, done.stderr
         summary = json.loads(done.stdout)
-        if had_too_little(summary) or (summary["verdict"], *verdicts) == ("valid", "invalid"):
-            continue
-        assert summary["verdict"] in verdicts, done.stderr + done.stdout
-        if summary["ops"]["ok"] >= ok:
+        assert had_too_little(summary) or summary["verdict"] in verdicts, done.stderr + done.stdout
+        if not had_too_little(summary) and summary["ops"]["ok"] >= ok:
             return Judged(done, summary)
-    raise AssertionError(
-        f"no expected verdict on {ok} operations within {STRETCHES} times {limit_s:g} s: {done.stdout}"
-    )
+    raise AssertionError(f"no verdict on {ok} operations within {STRETCHES} times {limit_s:g} s: {done.stdout}")
 
 
 def had_too_little(summary: dict[str, Any]) -> bool:
