@@ -59,7 +59,7 @@ class Agenda:
 
     Attributes:
         now_s: the true time.
-        shift_s: how far the clock of the code that runs now is ahead of it. `time` and `call_at` use that clock.
+        shift_s: the running process's monotonic clock minus the true time. `time` and `call_at` use that clock.
     """
 
     def __init__(self, step_s: float, draw: Callable[[], float]) -> None:

@@ -69,7 +69,7 @@ def _handle_signal(process: Process, _: Any, number: int, handler: Any) -> Any:
 
 
 def _at_exit(_: Process, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
-    """Drop a handler, which would run when kingslayer ends. That of `weakref` serves the harness as well."""
+    """Drop the handler, or it would run when kingslayer ends. Keep that of `weakref`: the harness needs it, too."""
     return real(handler, *args, **options) if getattr(handler, "__module__", "") == "weakref" else handler
 
 

@@ -134,9 +134,11 @@ def _require_alive(process: Process) -> None:
 
 def _require_own(process: Process, call: str, path: Any) -> None:
     """Refuse a path outside of the node's folder. All nodes and all runs would share that file with the user."""
-    if isinstance(path, int) or (name := os.fsdecode(path)) in _DEVICES:
+    if isinstance(path, int):
         return
-    if not Path(name).resolve().is_relative_to(process.folder):
+    name = os.fsdecode(path)
+    opens_device = name in _DEVICES and call.endswith("open")
+    if not (opens_device or Path(name).resolve().is_relative_to(process.folder)):
         process.refuse(f"{call}({name!r}), outside of its node's folder", OWN_FOLDER)
 
 

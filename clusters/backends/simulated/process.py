@@ -80,7 +80,7 @@ class Process(Gate):
         seed: of its random choices.
 
     Attributes:
-        folder: in which it may write, without symbolic links.
+        folder: the only one in which it may write. Symbolic links are resolved.
         is_in_thread: the code that runs now stands for another thread.
         thread_place: the line of a user's program that gave this thread its work.
         opened: its connections, and the files that it writes.

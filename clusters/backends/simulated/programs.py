@@ -41,14 +41,14 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     is_module = words[:1] == ["-m"]
     if not Path(argv[0]).name.startswith("python") or len(words) <= is_module:
         hint = "start it as `python3 FILE` or `python3 -m MODULE`, or use another --backend"
-        raise ContractError(f"{argv[0]} cannot be simulated: it is no call of Python with a program", hint)
+        raise ContractError(f"{argv[0]} cannot be simulated: this command does not start a Python program", hint)
     name, *arguments = words[is_module:]
+    if not is_module and Path(name).is_dir():
+        name = str(Path(name, "__main__.py"))
     place = place_of(importlib.util.find_spec(name.partition(".")[0])) if is_module else Path(name)
     if place is None or not place.exists():
         hint = "give the whole path of a file, or a module that kingslayer can import"
         raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
-    if place.is_dir() and not is_module:
-        name = str(place := place / "__main__.py")
     modules = None if name.startswith("kingslayer.") else OwnModules(place)
     try:
         with modules or nullcontext(), redirect_stdout(sys.stderr):  # stdout is for the verdict

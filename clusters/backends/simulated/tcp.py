@@ -247,7 +247,7 @@ class _Socket:
 
 
 class Server(asyncio.AbstractServer):
-    """What has a port of a process.
+    """A listening socket of a simulated process.
 
     Args:
         process, host, port: where it listens.

@@ -151,6 +151,7 @@ def test_a_program_that_ends_by_itself(line: str, tmp_path: Path) -> None:
         ("threading.Thread().start()", "Thread.start"),
         ("open('data', 'w')", r"open\('data'\), outside of its node's folder"),
         ("open(path + '/../../shared', 'w')", "open.*outside of its node's folder"),
+        ("os.rename('/dev/null', path + '/none/x')", r"os.rename\('/dev/null'\)"),
         ("os.rename(path, 'data')", r"os.rename\('data'\)"),
         ("import mmap; file = open(path, 'w+b'); file.truncate(9); mmap.mmap(file.fileno(), 9)", "mmap"),
         ("await asyncio.to_thread(threading.Event().wait, 9)", r"threading.Condition.wait\(\) at .*n2.py:4"),

@@ -119,6 +119,7 @@ def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, 
     [
         ("time.sleep(1)", "error: n1: a simulated program called time.sleep(1)"),
         ("typo", "the server of n1 ended with the code 1: NameError: name 'typo' is not defined"),
+        ("pass\nprint('imported')\nasync def simulated(one): pass", "simulated does not take two arguments"),
         ("1 1", "cannot be simulated: invalid syntax at"),
     ],
 )
@@ -128,7 +129,7 @@ def test_a_failed_boot_names_the_mistake_of_the_program(body: str, said: str, tm
     (tmp_path / "kv_server.py").write_text(f"import time\nasync def simulated(*_): {body}")
     words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert found.returncode == 4
+    assert (found.returncode, found.stdout) == (4, "")
     assert said in " ".join(found.stderr.split())
 
 
