@@ -290,6 +290,13 @@ def test_a_program_keeps_its_handlers_and_classes_to_itself(tmp_path: Path) -> N
     assert "__simulated__" not in sys.modules
 
 
+def test_a_run_frees_its_garbage(tmp_path: Path) -> None:
+    """Otherwise a search would need more memory with each seed."""
+    before = gc.get_stats()[-1]["collections"]
+    on_nodes(tmp_path, lambda _: asyncio.sleep(0))
+    assert gc.get_stats()[-1]["collections"] > before
+
+
 def test_a_killed_process_holds_no_lock(tmp_path: Path) -> None:
     """Its successor can use the database at once."""
     lines = "global db; db = sqlite3.connect(path, timeout=0)", "db.execute('BEGIN EXCLUSIVE')", "print('locked')"
