@@ -22,8 +22,8 @@ from pathlib import Path
 from benchmarks.run import KEYS, Silent, rate, show
 from kingslayer.config import RunConfig
 from kingslayer.generator import Generator, calls
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.session import Session
 from kingslayer.op import Call
 
 SYSTEMS = ("coordinator", "etcd")

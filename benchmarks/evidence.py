@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kingslayer.checkers import of_every_run
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.history import History
 from kingslayer.lines import without_collections
 from kingslayer.workloads import WORKLOADS
@@ -52,7 +52,7 @@ def seconds(workload: str, path: Path) -> tuple[float, float, int]:
         history = History.load(path)
         count = len(history.events)
         loaded = time.process_time()
-        with without_collections():  # as kingslayer.harness.judge does
+        with without_collections():  # as kingslayer.harness.run.judge does
             for checker in (*WORKLOADS[workload]({}).checkers(), *of_every_run()):
                 checker.check(history)
         loads.append(loaded - start)

@@ -25,9 +25,9 @@ from typing import Any, Final, TypeVar
 from benchmarks.run import Silent
 from kingslayer.config import RunConfig
 from kingslayer.errors import HarnessError
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.recovery import silent_nodes
-from kingslayer.harness.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.recovery import silent_nodes
+from kingslayer.harness.cluster.session import Session
 from kingslayer.nemesis import FAMILIES, Family, family, parts_for
 from kingslayer.nemesis.targets import aim
 

@@ -20,9 +20,9 @@ from random import Random
 from kingslayer.clusters.systems.memory import MemoryBackend
 from kingslayer.clusters.systems.noop import Noop
 from kingslayer.generator import time_limit
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Drive
 from kingslayer.protocols import Client
 from kingslayer.workloads.register import RegisterWorkload
 

@@ -21,10 +21,10 @@ from random import Random
 
 from kingslayer.config import RunConfig
 from kingslayer.generator import Generator, calls, mix, time_limit
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.session import Session
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Drive
 from kingslayer.op import Call
 from kingslayer.workloads.register import RegisterClient
 

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from subprocess import run
 
-from kingslayer.harness.children import COMMAND
+from kingslayer.harness.batch.children import COMMAND
 
 SEEDS = 8
 

@@ -6,7 +6,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from kingslayer.harness.night.run import run_night
+from kingslayer.harness.batch.night.run import run_night
 from tests.integration.dask_fleet import fleet
 
 NIGHT = """[[runs]]

@@ -1,1 +1,1 @@
-"""The kernel (op, history, verdict, errors, protocols, config) and the shell that drives a run."""
+"""Everything that does runs: the one run, its three subjects, many runs, the command line and the pytest plugin."""

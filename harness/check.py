@@ -24,8 +24,8 @@ from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
 from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
-from kingslayer.harness.judge import judge, ok_needed
-from kingslayer.harness.store import HISTORY, REPORT, VERDICT, RunFolder
+from kingslayer.harness.run.judge import judge, ok_needed
+from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.op import GIVES, Op
 from kingslayer.protocols import Checker

@@ -9,9 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kingslayer.clock import Clock
 from kingslayer.config import RunConfig, RunRecord
-from kingslayer.exceptions import Raised, exceptions
 from kingslayer.history import FaultWindow, History
 from kingslayer.op import INITIAL
 from kingslayer.reports import text, words
@@ -24,6 +22,8 @@ from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import figures
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
+from kingslayer.time_format import Clock
+from kingslayer.unexpected import Raised, exceptions
 from kingslayer.verdict import Summary
 
 TINTS: Final = 6

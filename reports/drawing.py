@@ -12,11 +12,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kingslayer.clock import Clock
 from kingslayer.history import FaultWindow
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.witness import Moment, Span, active_faults
+from kingslayer.time_format import Clock
 from kingslayer.verdict import Held
 
 SPANS_MAX: Final = 40

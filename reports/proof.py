@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kingslayer.clock import Clock
 from kingslayer.reports import words
 from kingslayer.reports.witness import Moment, Span
+from kingslayer.time_format import Clock
 from kingslayer.verdict import Anomaly
 
 

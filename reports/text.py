@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from kingslayer.clock import Clock
 from kingslayer.history import FaultWindow, History
 from kingslayer.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.reports import words
@@ -16,6 +15,7 @@ from kingslayer.reports.faults import fault_text
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
 from kingslayer.reports.witness import Events, Span, active_faults, latest
+from kingslayer.time_format import Clock
 from kingslayer.verdict import Anomaly, Coverage, Summary
 
 COVERAGE: Final = {

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from msgspec import UNSET, structs
 
-from kingslayer.excerpts import Excerpts
 from kingslayer.history import FaultWindow, History
+from kingslayer.long_values import Excerpts
 from kingslayer.op import INITIAL, NEMESIS, Op
 from kingslayer.reports import phrases, words
 

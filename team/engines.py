@@ -63,7 +63,7 @@ def node_command(ip: str, port: int, folder: Path, member: str) -> Sequence[str]
     Raises:
         UsageError: this is no address of a coordinator.
     """
-    node = "kingslayer.clusters.systems.coordinator.node"
+    node = "kingslayer.coordinator.node"
     flags: dict[str, object] = {"client-port": port, "data": folder, "cluster": "team"}
     own = f"{ip}:{port + 1}"
     if member:
@@ -133,7 +133,7 @@ def _coordinator(secret: str) -> _Kinds:
 
 
 async def _in_memory() -> Facets:
-    from kingslayer.clusters.backends.memory import MemoryBackend
+    from kingslayer.clusters.backends.in_process import MemoryBackend
     from kingslayer.clusters.systems.memory.system import Memory
 
     system = Memory()

@@ -33,7 +33,7 @@ def parsed(path: Path) -> ast.Module:
 
 
 def module_name(path: Path) -> str:
-    """Return the dotted name under which a file is imported, such as "kingslayer.harness.store"."""
+    """Return the dotted name under which a file is imported, such as "kingslayer.harness.run.store"."""
     parts = path.with_suffix("").parts
     parts = parts[1:] if str(path).startswith(f"{KERNEL}/") else parts
     parts = ("kingslayer", *parts) if parts[0] in FOLDERS else parts

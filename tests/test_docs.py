@@ -29,13 +29,14 @@ from kingslayer.checkers import MODEL_NAMES, checker_for
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.config import RunConfig
-from kingslayer.harness import campaign, search, session
+from kingslayer.harness.batch import campaign, search
+from kingslayer.harness.batch.night import run as night
+from kingslayer.harness.batch.night.known import read_known
+from kingslayer.harness.batch.night.plan import Night, read_toml, series_of
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.cluster import session
+from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.maelstrom import run as maelstrom
-from kingslayer.harness.night import run as night
-from kingslayer.harness.night.known import read_known
-from kingslayer.harness.night.plan import Night, read_toml, series_of
-from kingslayer.harness.registry import find_system
 from kingslayer.harness.trial import run as trial
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.schedule import file as schedules

@@ -15,9 +15,11 @@ PARTS = {"checkers", "clusters", "nemesis", "reports"}
 MAY_IMPORT = {
     "kernel": set[str](),
     **{part: set[str]() for part in PARTS},
+    "coordinator": set[str](),
+    "clusters": {"coordinator"},
     "workloads": {"checkers"},
-    "team": {"clusters"},
-    "harness": {"workloads", "team", *PARTS},
+    "team": {"clusters", "coordinator"},
+    "harness": {"workloads", "team", "coordinator", *PARTS},
 }
 """For each folder, the others that it may import besides the kernel (src/kingslayer/)."""
 
@@ -135,7 +137,7 @@ def test_the_agent_needs_only_the_standard_library() -> None:
             assert foreign <= set(sys.stdlib_module_names), path
 
 
-COORDINATOR = "kingslayer.clusters.systems.coordinator"
+COORDINATOR = "kingslayer.coordinator"
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ def shrink(folder: Path, to: Path, kind: str, minutes: float, jobs: int) -> int:
     It repeats the run in FOLDER with fewer faults, seconds, nodes, clients and keys, for as long as the anomaly stays.
     The exit code is 3 if the anomaly does not come again.
     """
-    from kingslayer.harness.shrink import run
+    from kingslayer.harness.batch.shrink import run
 
     found = run.shrink(folder, to, partial(say, err=True), kind=kind, minutes=minutes, jobs=jobs)
     output.lines(found.rates)
@@ -57,9 +57,9 @@ def triage(folder: Path, yes: bool) -> None:
     """
     import msgspec
 
-    from kingslayer.harness.night.formats import JSON
-    from kingslayer.harness.night.known import add_known, read_known
-    from kingslayer.harness.night.results import Results
+    from kingslayer.harness.batch.night.formats import JSON
+    from kingslayer.harness.batch.night.known import add_known, read_known
+    from kingslayer.harness.batch.night.results import Results
 
     try:
         results = msgspec.json.decode((folder / JSON).read_bytes(), type=Results)

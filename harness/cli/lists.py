@@ -26,7 +26,7 @@ _KINDS = {
 def systems(chosen: str | None) -> None:
     """List the systems that can be tested, or one SYSTEM with the bugs that it can switch on."""
     from kingslayer.clusters.systems import SYSTEMS
-    from kingslayer.harness.registry import make_system, split_system
+    from kingslayer.harness.cluster.registry import make_system, split_system
 
     for name in [chosen] if chosen else SYSTEMS:
         system = make_system(*split_system(name), {})
@@ -38,7 +38,7 @@ def systems(chosen: str | None) -> None:
 
 
 def _print_bugs(system: Any) -> None:
-    from kingslayer.harness.session import workloads_for_bug
+    from kingslayer.harness.cluster.session import workloads_for_bug
 
     bugs: dict[str, dict[str, str]] = {}
     for bug, summary in getattr(system, "bugs", {}).items():

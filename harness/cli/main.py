@@ -58,7 +58,7 @@ def main() -> None:
     others = [each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()]
     for thread in others:
         thread.join(THREAD_S / len(others))
-    runs = sys.modules.get("kingslayer.harness.interrupt")
+    runs = sys.modules.get("kingslayer.harness.signals.interrupt")
     if any(thread.is_alive() for thread in others) or (runs is not None and runs.left):
         with contextlib.suppress(OSError):
             sys.stdout.flush()

@@ -83,7 +83,8 @@ def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any
     your own, such as my_module:MySystem.
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
-    from kingslayer.harness import search, session
+    from kingslayer.harness.batch import search
+    from kingslayer.harness.cluster import session
 
     gc.freeze()
     gc.enable()
@@ -102,7 +103,7 @@ def config(system: str, flags: dict[str, Any]) -> RunConfig:
     from kingslayer import workloads
     from kingslayer.clusters.backends.ssh.hosts import read_hosts
     from kingslayer.config import RunConfig
-    from kingslayer.harness.registry import split_system
+    from kingslayer.harness.cluster.registry import split_system
 
     name, version = split_system(system)
     nemesis = flags["nemesis"] or ("none" if flags["schedule"] else "common")
@@ -172,7 +173,7 @@ def campaign(
     import msgspec
 
     from kingslayer.config import RunConfig
-    from kingslayer.harness import campaign
+    from kingslayer.harness.batch import campaign
     from kingslayer.workloads import interval_s
 
     if flags["scheduler"] or any(name.endswith(".toml") for name in systems):
@@ -210,8 +211,8 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     """Do the campaign that a file describes, and return the exit code."""
     import msgspec
 
-    from kingslayer.harness import campaign
-    from kingslayer.harness.night import formats, journal, run
+    from kingslayer.harness.batch import campaign
+    from kingslayer.harness.batch.night import formats, journal, run
 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError("a night needs one FILE.toml, and no SYSTEM", "docs/how-to-night.md describes the file")

@@ -37,7 +37,7 @@ def trial(system: str, backend: str, options: dict[str, str]) -> int:
     """
     from kingslayer.config import RunConfig
     from kingslayer.errors import ContractError
-    from kingslayer.harness.registry import split_system
+    from kingslayer.harness.cluster.registry import split_system
     from kingslayer.harness.trial.run import try_system
 
     name, version = split_system(system)

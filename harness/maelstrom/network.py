@@ -15,7 +15,7 @@ import msgspec
 
 from kingslayer.errors import ClusterError
 from kingslayer.harness.maelstrom.options import Options
-from kingslayer.harness.stop import Stop
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.nemesis.grudge import Grudge
 
 JOURNAL_BYTES_MAX: Final = 256 << 20

@@ -20,8 +20,8 @@ from kingslayer.checkers.words import how_ended
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
-from kingslayer.harness.stop import Stop
-from kingslayer.harness.store import NODES, RunFolder
+from kingslayer.harness.run.store import NODES, RunFolder
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.reports.words import cut
 
 LINE_BYTES_MAX: Final = 64 << 20

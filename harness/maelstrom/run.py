@@ -21,9 +21,6 @@ from kingslayer.config import RunRecord
 from kingslayer.errors import ClusterError, ContractError, OpError
 from kingslayer.generator import Generator, clients, nemesis, sequence, sleep, stagger, time_limit
 from kingslayer.generator.base import fork
-from kingslayer.harness import interrupt
-from kingslayer.harness import store as files
-from kingslayer.harness.judge import judge, ok_needed
 from kingslayer.harness.maelstrom.client import Client, Complaints, Connection
 from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
@@ -33,12 +30,15 @@ from kingslayer.harness.maelstrom.services import Service, services
 from kingslayer.harness.maelstrom.statistics import statistics
 from kingslayer.harness.maelstrom.trace import messages_of
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.runner import PROGRESS_S, Observer, Progress, Result, conclude, record_end
-from kingslayer.harness.stalls import LOOK_S, record_own_stalls
-from kingslayer.harness.stop import Stop
-from kingslayer.harness.watchdog import Watchdog
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.run import store as files
+from kingslayer.harness.run.judge import judge, ok_needed
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.runner import PROGRESS_S, Observer, Progress, Result, conclude, record_end
+from kingslayer.harness.run.stalls import LOOK_S, record_own_stalls
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.signals import interrupt
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.history import History
 from kingslayer.nemesis.schedule.follow import follow
 from kingslayer.op import FINAL, RUN

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from kingslayer.checkers import checker_for
-from kingslayer.checkers.maelstrom import answers, convergence, kafka
+from kingslayer.checkers.objects import answers, convergence, kafka
 from kingslayer.generator import Generator, calls, each_process, limit, mix, on_keys, retry, script, stagger
 from kingslayer.generator.script import Script
 from kingslayer.harness.maelstrom.client import Connection, Field, Refused

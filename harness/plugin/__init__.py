@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
+    from kingslayer.harness.cluster.standing import StandingCluster
     from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.plugin.session import ClusterSession
-    from kingslayer.harness.standing import StandingCluster
 
 NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EACH: Final = ("each_workload", "each_nemesis")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from kingslayer.harness.runner import Progress, Result
-from kingslayer.visible import visible
+from kingslayer.harness.run.runner import Progress, Result
+from kingslayer.printable import visible
 
 
 class Log:

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from kingslayer.config import RunConfig, families
 from kingslayer.errors import UsageError
-from kingslayer.harness.registry import split_system
+from kingslayer.harness.cluster.registry import split_system
 
 Number = TypeVar("Number", int, float)
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from kingslayer.errors import HarnessError
-from kingslayer.harness.interrupt import Interrupted
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.run import MaelstromResult, run
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import require_valid
+from kingslayer.harness.signals.interrupt import Interrupted
 
 
 class Maelstrom:

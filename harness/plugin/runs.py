@@ -13,14 +13,15 @@ import pytest
 
 from kingslayer.config import RunConfig, families
 from kingslayer.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
-from kingslayer.harness import search, session
-from kingslayer.harness.interrupt import Interrupted
+from kingslayer.harness.batch import search
+from kingslayer.harness.batch.search import VIRTUAL
+from kingslayer.harness.cluster import session
+from kingslayer.harness.cluster.registry import split_system
+from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
-from kingslayer.harness.registry import split_system
-from kingslayer.harness.runner import Result
-from kingslayer.harness.search import VIRTUAL
-from kingslayer.harness.standing import StandingCluster
+from kingslayer.harness.run.runner import Result
+from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.nemesis.schedule.run_plan import expand
 
 FAULTS_MIN: Final = 2

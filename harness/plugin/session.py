@@ -19,16 +19,16 @@ import pytest
 from kingslayer import nemesis, workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, HarnessError
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin import cases
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.options import run_config
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.text import RunProperties, runs_of
-from kingslayer.harness.session import Session
-from kingslayer.harness.standing import StandingCluster
 from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
+from kingslayer.printable import visible
 from kingslayer.reports.words import amount
-from kingslayer.visible import visible
 from kingslayer.workloads import suite
 
 _COLOURS: Final = {"valid": "green", "invalid": "red"}

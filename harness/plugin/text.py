@@ -10,11 +10,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kingslayer.config import RunConfig
-from kingslayer.harness.runner import Result
-from kingslayer.harness.store import REPORT, SCHEDULE
+from kingslayer.harness.run.runner import Result
+from kingslayer.harness.run.store import REPORT, SCHEDULE
+from kingslayer.printable import visible
 from kingslayer.reports.text import explain, name_of
 from kingslayer.terminal import columns
-from kingslayer.visible import visible
 
 _PREFIX: Final = "kingslayer."
 

@@ -11,9 +11,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.serve import listing
 from kingslayer.harness.serve.listing import Listed
-from kingslayer.harness.store import RunFolder
 
 CHOICES: Final = ("verdict", "system", "workload", "faults")
 Filters = Mapping[str, str]

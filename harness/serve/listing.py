@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from kingslayer.errors import HarnessError
-from kingslayer.harness.store import HISTORY, VERDICT, RunFolder
+from kingslayer.harness.run.store import HISTORY, VERDICT, RunFolder
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.reports import text, words

@@ -15,7 +15,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from kingslayer.errors import HistoryError
-from kingslayer.harness.store import HISTORY, REPORT, VERDICT, RunFolder
+from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.history import NEVER
 from kingslayer.op import Op
 from kingslayer.reports import logs, operations, pages

@@ -10,7 +10,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.reports import pages
 
 

@@ -13,10 +13,10 @@ from starlette.responses import JSONResponse, RedirectResponse, Response, Stream
 from starlette.routing import Route
 
 from kingslayer.errors import HarnessError
+from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
 from kingslayer.harness.serve import reading
 from kingslayer.harness.serve.listing import is_running
 from kingslayer.harness.serve.responses import folder_of, html, number, page
-from kingslayer.harness.store import HISTORY, RUN, RunFolder
 from kingslayer.reports.live import Live
 from kingslayer.reports.operations import pack
 

@@ -21,12 +21,12 @@ from starlette.routing import Mount
 
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.errors import HarnessError, UsageError
+from kingslayer.harness.run.store import HISTORY
 from kingslayer.harness.serve import run_routes, store_routes
 from kingslayer.harness.serve.guard import Guard, is_loopback
 from kingslayer.harness.serve.index import Index
 from kingslayer.harness.serve.listing import Listed
 from kingslayer.harness.serve.responses import page
-from kingslayer.harness.store import HISTORY
 
 
 def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> None:

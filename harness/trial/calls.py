@@ -12,7 +12,7 @@ import msgspec
 
 from kingslayer.errors import ContractError, Definite, HarnessError, describe, traceback_of
 from kingslayer.facets import Facet
-from kingslayer.harness.watchdog import Blocked
+from kingslayer.harness.signals.watchdog import Blocked
 
 CALL_S: Final = 5.0
 CLOSE_S: Final = 0.5

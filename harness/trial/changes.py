@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.errors import Definite
 from kingslayer.facets import Put, Range, Task
-from kingslayer.harness.trial.at_most_once import Invoke
+from kingslayer.harness.trial.lost_messages import Invoke
 
 TTL_S: Final = 10.0
 """How long a lock, a leadership or a lease lasts."""

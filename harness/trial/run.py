@@ -13,19 +13,19 @@ from typing import Final, cast
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError
 from kingslayer.facets import Facet
-from kingslayer.harness.answers import PROTOCOLS, methods
-from kingslayer.harness.client_processes.child import Address
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.interrupt import may_block_s, stopped_by_signals, unless
-from kingslayer.harness.interrupt import run as run_loop
-from kingslayer.harness.runner import Observer
-from kingslayer.harness.session import Session, check_options
-from kingslayer.harness.stop import Stop
+from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
+from kingslayer.harness.cluster.client_processes.child import Address
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.session import Session, check_options
+from kingslayer.harness.run.runner import Observer
+from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
+from kingslayer.harness.signals.interrupt import run as run_loop
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.trial.calls import Calls, Stopped, closing
+from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
-from kingslayer.harness.trial.prover import prove
-from kingslayer.harness.trial.proxies import Proxies, ports_of
-from kingslayer.harness.watchdog import Watchdog
+from kingslayer.harness.trial.node_relays import Proxies, ports_of
 from kingslayer.protocols import Node
 
 LIMIT_S: Final = 180.0

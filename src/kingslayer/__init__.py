@@ -48,12 +48,12 @@ if TYPE_CHECKING:
         Watch,
     )
     from kingslayer.harness.check import check
+    from kingslayer.harness.cluster.session import run
+    from kingslayer.harness.cluster.standing import StandingCluster
     from kingslayer.harness.containers.api import Containers
-    from kingslayer.harness.functions.run import Workers
+    from kingslayer.harness.libraries.run import Workers
     from kingslayer.harness.plugin.runs import RunWorkload
-    from kingslayer.harness.runner import Observer, Progress, Result
-    from kingslayer.harness.session import run
-    from kingslayer.harness.standing import StandingCluster
+    from kingslayer.harness.run.runner import Observer, Progress, Result
     from kingslayer.history import History
     from kingslayer.op import Call, Op
     from kingslayer.protocols import (
@@ -77,7 +77,7 @@ _NAMES = {
     "kingslayer.checkers": "checker_for",
     "kingslayer.harness.check": "check",
     "kingslayer.harness.containers.api": "Containers",
-    "kingslayer.harness.functions.run": "Workers",
+    "kingslayer.harness.libraries.run": "Workers",
     "kingslayer.config": "RunConfig Schedule Step",
     "kingslayer.errors": "AnomalyFound ClusterError ContractError Definite FaultError HarnessError HistoryError "
     "Inconclusive Indefinite InternalError OpError UsageError",
@@ -88,9 +88,9 @@ _NAMES = {
     "kingslayer.protocols": "Backend Checker Client FacetFactory HasDigest HasLogPatterns HasMembership "
     "HasStatus Node NodeDigest NodeStatus System Unavailable",
     "kingslayer.harness.plugin.runs": "RunWorkload",
-    "kingslayer.harness.runner": "Observer Progress Result",
-    "kingslayer.harness.session": "run",
-    "kingslayer.harness.standing": "StandingCluster",
+    "kingslayer.harness.run.runner": "Observer Progress Result",
+    "kingslayer.harness.cluster.session": "run",
+    "kingslayer.harness.cluster.standing": "StandingCluster",
     "kingslayer.verdict": "Anomaly Summary Verdict",
 }
 _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}

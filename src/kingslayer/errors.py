@@ -20,7 +20,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from kingslayer.visible import visible
+from kingslayer.printable import visible
 
 TEXT_CHARS_MAX: Final = 300
 """So much of the text of an unexpected exception is shown."""

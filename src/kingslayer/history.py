@@ -17,11 +17,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer._kernels.scan import COMPILED
-from kingslayer.clock import Clock
 from kingslayer.columns import FAIL, INFO, NEVER, OK, Columns, pair
 from kingslayer.errors import HistoryError
 from kingslayer.lines import LazyEvents, decoded, is_complete, scanned, without_collections
 from kingslayer.op import AWAIT, HEAL, INITIAL, INJECT, NEMESIS, EventType, Op
+from kingslayer.time_format import Clock
 from kingslayer.verdict import FaultOutcome, OpCounts
 
 T = TypeVar("T")

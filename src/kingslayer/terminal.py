@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from kingslayer.visible import visible
+from kingslayer.printable import visible
 
 
 def columns() -> int:

@@ -138,7 +138,7 @@ class FaultOutcome(msgspec.Struct, frozen=True):
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True):
-    """The states of the cluster that the faults of one kind met. harness/coverage.py defines them.
+    """The states of the cluster that the faults of one kind met. harness/run/coverage.py defines them.
 
     Attributes:
         kind: of the faults.

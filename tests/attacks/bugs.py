@@ -21,7 +21,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS as COORDINATOR_BUGS
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.clusters.systems.memory.bugs.election import ELECTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.keyspace import KEYSPACE_BUGS
@@ -33,9 +32,10 @@ from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
+from kingslayer.coordinator.bugs import BUGS as COORDINATOR_BUGS
 from kingslayer.errors import ContractError
-from kingslayer.harness import session
 from kingslayer.harness.cli import run as cli
+from kingslayer.harness.cluster import session
 from kingslayer.reports.words import amount
 from tests.unit.harness import virtual_runs
 from tests.unit.harness.silent import Silent

@@ -37,8 +37,8 @@ from kingslayer.clusters.systems.zookeeper.protocol import Session
 from kingslayer.clusters.systems.zookeeper.register import ZooKeeperRegister
 from kingslayer.errors import Indefinite
 from kingslayer.facets import Register
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import proxied
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import proxied
 from kingslayer.protocols import System
 from tests.contract import local_coordinator
 from tests.contract.local_etcd import version

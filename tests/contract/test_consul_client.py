@@ -12,7 +12,7 @@ from kingslayer.clusters.systems.consul.lock import ConsulLock
 from kingslayer.clusters.systems.consul.system import HTTP_PORT
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Lock
-from kingslayer.harness.trial.proxy import proxied
+from kingslayer.harness.trial.relay import proxied
 from tests.contract.local_node import LocalNode, opened
 
 

@@ -16,7 +16,7 @@ from kingslayer.clusters.systems.consul.system import HTTP_PORT
 from kingslayer.clusters.systems.shared.server import LOG
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import ElectionEvent
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
 
 TTL_S = 0.6

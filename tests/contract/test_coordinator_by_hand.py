@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.node.__main__ import REMOVED
+from kingslayer.coordinator.node.__main__ import REMOVED
 from tests.contract.local_node import LocalNode
 from tests.source import ROOT
 

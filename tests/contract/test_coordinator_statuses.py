@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.machine.keys import Change
-from kingslayer.clusters.systems.coordinator.node.watches import PART_CHARACTERS, Watch
+from kingslayer.coordinator.machine.keys import Change
+from kingslayer.coordinator.node.watches import PART_CHARACTERS, Watch
 from tests.contract.local_coordinator import Asking
 from tests.contract.local_node import LocalNode
 

@@ -8,7 +8,7 @@ import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.errors import Definite
-from kingslayer.harness.trial import at_most_once
+from kingslayer.harness.trial import lost_messages
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, behind_proxy
 
@@ -25,7 +25,7 @@ def test_a_sent_request_is_never_taken_for_one_that_did_not_leave(node: LocalNod
     async def main() -> None:
         async with behind_proxy(REGISTERS["etcd"], node, key) as subject:
             for turn in range(20):
-                await at_most_once.reply_lost_then_gone(
+                await lost_messages.reply_lost_then_gone(
                     subject, lambda register, key: register.write(key, 1), f"{key}-{turn}"
                 )
 

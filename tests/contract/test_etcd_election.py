@@ -14,9 +14,9 @@ from kingslayer.clusters.systems.etcd.election import EtcdElection, EtcdElection
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.errors import Definite
 from kingslayer.facets import ElectionEvent, Leadership
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
 from tests.contract.test_etcd_lock import started
 
@@ -81,7 +81,7 @@ KINDS: dict[str, Any] = {"native": EtcdElectionService, "recipe": EtcdElectionRe
 
 
 @pytest.mark.parametrize(("variety", "act", "method"), ACTS, ids=lambda part: getattr(part, "__name__", part))
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
     node: LocalNode, key: str, check: Callable[..., Awaitable[None]], variety: str, act: Act, method: str
 ) -> None:

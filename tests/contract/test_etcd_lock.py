@@ -18,9 +18,9 @@ from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire import kv
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Grant
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, booted
 
 VARIETIES = ("native", "recipe")
@@ -106,7 +106,7 @@ ACTS: tuple[tuple[str, Act, str], ...] = (
 
 
 @pytest.mark.parametrize(("variety", "act", "method"), ACTS, ids=lambda part: getattr(part, "__name__", part))
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
     node: LocalNode, key: str, check: Callable[..., Awaitable[None]], variety: str, act: Act, method: str
 ) -> None:

@@ -15,9 +15,9 @@ from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire.membership import ClusterMember
 from kingslayer.errors import Definite
 from kingslayer.facets import Member
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_etcd import ask
 from tests.contract.local_node import LocalNode, booted
 from tests.contract.test_etcd_lock import started
@@ -69,7 +69,7 @@ async def leave(facet: Any, node: LocalNode) -> None:
 
 
 @pytest.mark.parametrize(("act", "method"), [(join, "MemberAdd"), (leave, "MemberRemove")])
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
     node: LocalNode, check: Callable[..., Awaitable[None]], act: Act, method: str
 ) -> None:

@@ -14,9 +14,9 @@ from kingslayer.clusters.systems.etcd.tasks import CLAIM, OPEN, EtcdTasks
 from kingslayer.clusters.systems.etcd.wire.kv import get
 from kingslayer.errors import Definite
 from kingslayer.facets import Claim, Task, TaskStatus
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_etcd import ask, version
 from tests.contract.local_node import LocalNode
 
@@ -99,7 +99,7 @@ BEFORE = {"submit": 0, "claim": 1, "complete": 0, "fail": 2, "offer": 2, "steal"
 
 
 @pytest.mark.parametrize("call", BEFORE)
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
     node: LocalNode, key: str, check: Callable[..., Awaitable[None]], call: str
 ) -> None:

@@ -17,7 +17,7 @@ from kingslayer.clusters.systems.redis.register import RedisRegister
 from kingslayer.clusters.systems.redis.system import PORT, SENTINEL_PORT
 from kingslayer.clusters.systems.redlock.lock import RedlockLock
 from kingslayer.errors import Definite, Indefinite
-from kingslayer.harness.trial.proxy import Proxy, proxied
+from kingslayer.harness.trial.relay import Proxy, proxied
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import DirectRedis
 

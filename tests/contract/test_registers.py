@@ -12,7 +12,7 @@ import pytest
 
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Register
-from kingslayer.harness.trial import at_most_once
+from kingslayer.harness.trial import lost_messages
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, Contract, behind_proxy
 
@@ -61,13 +61,13 @@ def node(name: str, request: pytest.FixtureRequest) -> LocalNode:
 
 
 @pytest.mark.parametrize(("name", "invoke"), INVOKES, indirect=["name"])
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
     node: LocalNode,
     contract: Contract,
     key: str,
     check: Callable[..., Awaitable[None]],
-    invoke: at_most_once.Invoke,
+    invoke: lost_messages.Invoke,
 ) -> None:
     """Whatever is lost, a change arrives at most once, never later, and with an honest outcome."""
 
@@ -84,8 +84,8 @@ def test_the_contract_finds_a_client_that_resends(node: LocalNode, contract: Con
 
     async def main() -> None:
         async with behind_proxy(contract, node, key, resend=True) as subject:
-            with pytest.raises(at_most_once.Broken, match="sent its request 2 times"):
-                await at_most_once.reply_lost_then_cut(subject, write, key)
+            with pytest.raises(lost_messages.Broken, match="sent its request 2 times"):
+                await lost_messages.reply_lost_then_cut(subject, write, key)
 
     asyncio.run(main())
 

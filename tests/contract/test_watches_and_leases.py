@@ -19,9 +19,9 @@ from kingslayer.clusters.systems.etcd.leases import EtcdLeases
 from kingslayer.clusters.systems.etcd.watch import EtcdWatch
 from kingslayer.errors import Definite
 from kingslayer.facets import Change
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import proxied
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import proxied
 from tests.contract import local_coordinator, local_etcd
 from tests.contract.local_node import LocalNode
 
@@ -245,9 +245,9 @@ async def attach(through: Any, key: str) -> None:
 
 
 @pytest.mark.parametrize("invoke", [put, attach])
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_invoke_is_at_most_one_arrival(
-    served: Served, key: str, check: Callable[..., Awaitable[None]], invoke: at_most_once.Invoke
+    served: Served, key: str, check: Callable[..., Awaitable[None]], invoke: lost_messages.Invoke
 ) -> None:
     """Whatever is lost, a write arrives at most once, never later, and with an honest outcome."""
 

@@ -13,7 +13,7 @@ from kingslayer.clusters.systems.zookeeper import ZooKeeper
 from kingslayer.clusters.systems.zookeeper.leases import ZooKeeperLeases
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.errors import Definite, Indefinite
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 
 TTL_S = 1.0

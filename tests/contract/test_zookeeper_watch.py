@@ -18,9 +18,9 @@ from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.clusters.systems.zookeeper.watch import ZooKeeperWatch, key_path
 from kingslayer.errors import Definite
 from kingslayer.facets import FROM_NOW, Change
-from kingslayer.harness.trial import at_most_once
-from kingslayer.harness.trial.at_most_once import Subject
-from kingslayer.harness.trial.proxy import Proxy
+from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 
 PATIENCE_S = 10.0
@@ -182,7 +182,7 @@ async def put(through: Any, key: str) -> None:
     await through.put(key, 1)
 
 
-@pytest.mark.parametrize("check", at_most_once.CHECKS, ids=lambda check: check.__name__)
+@pytest.mark.parametrize("check", lost_messages.CHECKS, ids=lambda check: check.__name__)
 def test_one_put_is_at_most_one_arrival(node: LocalNode, key: str, check: Callable[..., Awaitable[None]]) -> None:
     """Whatever is lost, a write arrives at most once, never later, and with an honest outcome."""
 

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from kingslayer.clusters.cache import cache_folder
-from kingslayer.harness.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 
 
 def environment(folder: Path, system: str = "etcd") -> dict[str, str]:

@@ -18,9 +18,9 @@ import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.errors import FaultError
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.recovery import silent_nodes
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.recovery import silent_nodes
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis import Nemesis
 from kingslayer.op import NEMESIS, Call
 from kingslayer.protocols import Backend, Node

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.backends.remote_node import RemoteNode
-from kingslayer.harness.node_checks import differences
+from kingslayer.harness.cluster.node_checks import differences
 from kingslayer.protocols import Backend
 from tests.integration.outside import as_root
 from tests.integration.waiting import until

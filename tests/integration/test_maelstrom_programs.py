@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.errors import AnomalyFound
-from kingslayer.harness.children import COMMAND
+from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.plugin.programs import Maelstrom
 from tests.integration.waiting import until_now

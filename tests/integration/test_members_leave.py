@@ -10,7 +10,7 @@ import pytest
 
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import Nemesis
 from kingslayer.op import Call
 from kingslayer.protocols import Backend, Node

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.children import COMMAND
+from kingslayer.harness.batch.children import COMMAND
 from tests.integration.dask_fleet import Fleet, fleet
 
 pytestmark = [pytest.mark.docker, pytest.mark.long]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis.families.admin import ACTIONS
 from tests.integration.test_etcd_disks import NODES, scheduled
 from tests.integration.test_whole_runs import kingslayer

@@ -16,7 +16,7 @@ import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.errors import FaultError
-from kingslayer.harness.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import Nemesis
 from kingslayer.nemesis.families import clock
 from kingslayer.op import Call

@@ -20,7 +20,7 @@ import pytest
 from kingslayer.clusters.backends.ssh.backend import SshBackend
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.backends.ssh.machine import clean
-from kingslayer.harness.reach import LISTENING, ports, unreachable
+from kingslayer.harness.cluster.reach import LISTENING, ports, unreachable
 from kingslayer.protocols import Node
 from tests.integration import test_backends, test_clients_links, test_processes
 from tests.integration.conftest import USUAL

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from kingslayer.errors import OpError
-from kingslayer.harness.registry import find_system, split_system
+from kingslayer.harness.cluster.registry import find_system, split_system
 from kingslayer.protocols import Backend, Node, NodeStatus
 from tests.integration.judged import judged
 from tests.integration.waiting import until

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.op import DIGEST, NEMESIS
 from tests.integration.conftest import MOSTLY_NETNS
 from tests.integration.judged import judged

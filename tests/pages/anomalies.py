@@ -17,7 +17,6 @@ from kingslayer import workloads
 from kingslayer.checkers import checker_for, of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.transactions.levels import LEVELS
-from kingslayer.clock import UNTIMED
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history import History
@@ -27,6 +26,7 @@ from kingslayer.reports import pages
 from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.data import tints_of
 from kingslayer.reports.kinds import kinds, plain_name
+from kingslayer.time_format import UNTIMED
 from tests.source import ROOT
 from tests.unit.checkers import test_examples_of_the_page as models
 

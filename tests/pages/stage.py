@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kingslayer.config import RunConfig, RunRecord
-from kingslayer.harness import check, session
-from kingslayer.harness.store import HISTORY, RUN, VERDICT, RunFolder
+from kingslayer.harness import check
+from kingslayer.harness.cluster import session
+from kingslayer.harness.run.store import HISTORY, RUN, VERDICT, RunFolder
 from kingslayer.verdict import Summary
 from tests.unit.harness.silent import Silent
 

@@ -13,7 +13,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect
 
-from kingslayer.harness.store import HISTORY, REPORT, VERDICT, RunFolder
+from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.op import Op
 from kingslayer.reports.html import render
 from kingslayer.verdict import Summary

@@ -13,8 +13,8 @@ import time
 from itertools import count
 from pathlib import Path
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS, Bug
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
+from kingslayer.coordinator.bugs import BUGS, Bug
+from kingslayer.coordinator.node.parts import Parts
 from tests.simulation.invariants import Violation
 from tests.simulation.search import search
 from tests.simulation.services import WORKLOADS, simulate

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kingslayer.clusters.systems.coordinator.raft.members import JOINING, LEARNER
+from kingslayer.coordinator.raft.members import JOINING, LEARNER
 from tests.simulation.world import Node, World
 
 

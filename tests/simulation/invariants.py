@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from kingslayer.clusters.systems.coordinator.node.replica import Replica, Turn
-from kingslayer.clusters.systems.coordinator.raft.contract import Role
-from kingslayer.clusters.systems.coordinator.raft.members import decode
-from kingslayer.clusters.systems.coordinator.raft.messages import Entry, VoteReply, VoteRequest
+from kingslayer.coordinator.node.replica import Replica, Turn
+from kingslayer.coordinator.raft.contract import Role
+from kingslayer.coordinator.raft.members import decode
+from kingslayer.coordinator.raft.messages import Entry, VoteReply, VoteRequest
 
 
 class Violation(AssertionError):

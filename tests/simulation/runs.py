@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from kingslayer import workloads
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.config import RunConfig
-from kingslayer.harness.search import simulate
+from kingslayer.harness.batch.search import simulate
 
 WORKLOADS = workloads.fitting(Coordinator().facets)
 TELL_EVERY = 100

@@ -7,12 +7,12 @@ from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS
-from kingslayer.clusters.systems.coordinator.node.messages import RequestMessage
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
-from kingslayer.clusters.systems.coordinator.node.replica import Replica, Turn
-from kingslayer.clusters.systems.coordinator.raft import replication
-from kingslayer.clusters.systems.coordinator.raft.messages import Message
+from kingslayer.coordinator.bugs import BUGS
+from kingslayer.coordinator.node.messages import RequestMessage
+from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.replica import Replica, Turn
+from kingslayer.coordinator.raft import replication
+from kingslayer.coordinator.raft.messages import Message
 from tests.simulation.faults import Faults
 from tests.simulation.invariants import Violation
 from tests.simulation.world import Heap, World

@@ -11,25 +11,25 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from kingslayer import workloads
-from kingslayer.clusters.systems.coordinator.bugs import Bug
 from kingslayer.clusters.systems.coordinator.connection import Connection, result
 from kingslayer.clusters.systems.coordinator.election import CoordinatorElection
 from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace
 from kingslayer.clusters.systems.coordinator.leases import CoordinatorLeases
 from kingslayer.clusters.systems.coordinator.lock import CoordinatorLock
-from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
-from kingslayer.clusters.systems.coordinator.machine.state import State
 from kingslayer.clusters.systems.coordinator.membership import CoordinatorMembership
-from kingslayer.clusters.systems.coordinator.node.api import handle, watch_fields
-from kingslayer.clusters.systems.coordinator.node.replica import Turn
 from kingslayer.clusters.systems.coordinator.register import CoordinatorRegister
 from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
 from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
+from kingslayer.coordinator.bugs import Bug
+from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.node.api import handle, watch_fields
+from kingslayer.coordinator.node.replica import Turn
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.generator import stagger, time_limit
-from kingslayer.harness.judge import judge
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.run.judge import judge
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Drive
 from kingslayer.history import History
 from kingslayer.op import HEAL, INJECT, NEMESIS
 from kingslayer.verdict import Summary

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, outcome
-from kingslayer.clusters.systems.coordinator.raft.messages import Append
+from kingslayer.coordinator.machine.outcome import DONE, outcome
+from kingslayer.coordinator.raft.messages import Append
 from tests.simulation.test_schedules import Table
 
 

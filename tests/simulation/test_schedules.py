@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS, Bug
-from kingslayer.clusters.systems.coordinator.machine.outcome import REFUSED, Outcome, outcome
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
-from kingslayer.clusters.systems.coordinator.raft.contract import Role, Saved, Timing
-from kingslayer.clusters.systems.coordinator.raft.core import Raft
-from kingslayer.clusters.systems.coordinator.raft.members import founded
-from kingslayer.clusters.systems.coordinator.raft.messages import Append, Entry, Install
+from kingslayer.coordinator.bugs import BUGS, Bug
+from kingslayer.coordinator.machine.outcome import REFUSED, Outcome, outcome
+from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.raft.contract import Role, Saved, Timing
+from kingslayer.coordinator.raft.core import Raft
+from kingslayer.coordinator.raft.members import founded
+from kingslayer.coordinator.raft.messages import Append, Entry, Install
 
 TIMING = Timing(heartbeat=1, election=10)
 TICK_US = 20_000

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS, Bug
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
+from kingslayer.coordinator.bugs import BUGS, Bug
+from kingslayer.coordinator.node.parts import Parts
 from tests.simulation.invariants import Violation
 from tests.simulation.services import WORKLOADS, simulate
 

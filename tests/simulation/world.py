@@ -11,13 +11,13 @@ from itertools import count
 from random import Random
 from typing import Any, Final, Protocol
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
-from kingslayer.clusters.systems.coordinator.node.messages import Forward
-from kingslayer.clusters.systems.coordinator.node.parts import Parts, monotonic_us
-from kingslayer.clusters.systems.coordinator.node.replica import Replica, Turn
-from kingslayer.clusters.systems.coordinator.raft.contract import Role, Saved, Timing
-from kingslayer.clusters.systems.coordinator.raft.members import Change, Configuration, founded
-from kingslayer.clusters.systems.coordinator.raft.messages import TakeOver
+from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.node.messages import Forward
+from kingslayer.coordinator.node.parts import Parts, monotonic_us
+from kingslayer.coordinator.node.replica import Replica, Turn
+from kingslayer.coordinator.raft.contract import Role, Saved, Timing
+from kingslayer.coordinator.raft.members import Change, Configuration, founded
+from kingslayer.coordinator.raft.messages import TakeOver
 from tests.simulation.invariants import Invariants
 
 TICK_US: Final = 20_000

@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 
 from kingslayer.clusters.backends import leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
-from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode, Network
+from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode, Network
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.disk import Disk, Files
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop

@@ -1,1 +1,1 @@
-"""The system `coordinator`: kingslayer's own replicated service, on Raft."""
+"""The system `coordinator`: starts the servers of kingslayer.coordinator, and offers their facets."""

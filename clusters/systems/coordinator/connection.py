@@ -10,8 +10,8 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, NO_SUCH_KEY, UNKNOWN
 from kingslayer.clusters.systems.shared.http import OPEN_TIMEOUT_S, HttpConnection
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, UNKNOWN
 from kingslayer.errors import Definite, Indefinite
 
 SECRET: Final = "test"  # noqa: S105

@@ -9,10 +9,11 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from kingslayer import coordinator
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.systems.shared.server import Installed
 
-PACKAGE: Final = "kingslayer.clusters.systems.coordinator"
+PACKAGE: Final = coordinator.__name__
 PARTS: Final = ("raft", "machine", "node", "bugs")
 
 
@@ -21,7 +22,7 @@ def install() -> Installed:
 
     Nodes need nothing but Python. So the packages around the modules are empty there.
     """
-    here = Path(__file__).parent
+    here = Path(coordinator.__file__).parent
     sources = sorted(path for part in PARTS for path in (here / part).glob("*.py"))
     version = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()[:16]
     folder = cache_folder() / f"coordinator-{version}"

@@ -9,13 +9,13 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS
 from kingslayer.clusters.systems.coordinator.connection import AUTHORIZATION, SECRET
 from kingslayer.clusters.systems.coordinator.install import install
 from kingslayer.clusters.systems.coordinator.membership import PEER_PORT
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import DATA, MemberSystem
 from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.coordinator.bugs import BUGS
 from kingslayer.errors import ClusterError
 from kingslayer.facets import Facet
 from kingslayer.protocols import Node, NodeDigest, NodeStatus

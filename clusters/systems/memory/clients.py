@@ -13,7 +13,6 @@ from kingslayer.clusters.systems.coordinator.election import CoordinatorElection
 from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace
 from kingslayer.clusters.systems.coordinator.leases import CoordinatorLeases
 from kingslayer.clusters.systems.coordinator.lock import CoordinatorLock
-from kingslayer.clusters.systems.coordinator.node.watches import Watch
 from kingslayer.clusters.systems.coordinator.register import CoordinatorRegister
 from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
 from kingslayer.clusters.systems.coordinator.transactions import CoordinatorTransactions
@@ -21,6 +20,7 @@ from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
 from kingslayer.clusters.systems.memory.connection import POLL_S, MemoryConnection
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.coordinator.node.watches import Watch
 from kingslayer.errors import Definite
 from kingslayer.facets import Change, ElectionEvent, Leadership
 

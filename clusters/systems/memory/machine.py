@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import Protocol, Self
 
-from kingslayer.clusters.backends.memory import MemoryNode
-from kingslayer.clusters.systems.coordinator.machine.keys import Change, Value
-from kingslayer.clusters.systems.coordinator.machine.outcome import DROPPED, Outcome
-from kingslayer.clusters.systems.coordinator.machine.state import State
-from kingslayer.clusters.systems.coordinator.node.watches import Watch
-from kingslayer.clusters.systems.coordinator.raft.members import Configuration
+from kingslayer.clusters.backends.in_process import MemoryNode
+from kingslayer.coordinator.machine.keys import Change, Value
+from kingslayer.coordinator.machine.outcome import DROPPED, Outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.node.watches import Watch
+from kingslayer.coordinator.raft.members import Configuration
 from kingslayer.errors import Definite
 from kingslayer.facets import Member
 

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from kingslayer.clusters.systems.coordinator.connection import result
-from kingslayer.clusters.systems.coordinator.raft.members import LEARNER, VOTER
 from kingslayer.clusters.systems.memory.connection import MemoryConnection
 from kingslayer.clusters.systems.memory.machine import members_of
+from kingslayer.coordinator.raft.members import LEARNER, VOTER
 from kingslayer.errors import Definite
 from kingslayer.facets import Member
 

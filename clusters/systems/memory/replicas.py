@@ -20,10 +20,10 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from kingslayer.clusters.backends.memory import MemoryNode
-from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
-from kingslayer.clusters.systems.coordinator.raft.members import founded
+from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.raft.members import founded
 from kingslayer.protocols import NodeStatus
 
 

@@ -9,7 +9,7 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, ClassVar, Final
 
-from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory.bugs import BUGS, BUGS_BY_FACET, summary
 from kingslayer.clusters.systems.memory.clients import (
     MemoryElection,

@@ -14,7 +14,6 @@ from msgspec import UNSET
 from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
-from kingslayer.clock import UNTIMED
 from kingslayer.columns import ABSENT, FAIL, INFO, NEVER, NULL, OK, Columns, Numbers
 from kingslayer.errors import HistoryError
 from kingslayer.formats.initial import begin_with
@@ -24,6 +23,7 @@ from kingslayer.formats.records import HINT, INVOKE, Records
 from kingslayer.history import History
 from kingslayer.lines import LazyEvents
 from kingslayer.op import FOREIGN_NEMESIS, INITIAL, NEMESIS, EventType, Op
+from kingslayer.time_format import UNTIMED
 
 APART_NS: Final = 1_000_000
 """Time between two events of a file without times. It only keeps their order, and no user sees it."""

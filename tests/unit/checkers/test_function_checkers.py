@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer.checkers.functions.delivery import Delivery, Succession
-from kingslayer.checkers.functions.holders import OneHolder
+from kingslayer.checkers.locks.holders import OneHolder
+from kingslayer.checkers.tasks.delivery import Delivery, Succession
 from tests.unit.checkers.histories import Did, history
 
 

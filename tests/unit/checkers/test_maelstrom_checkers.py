@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.maelstrom.answers import Availability, Echo
-from kingslayer.checkers.maelstrom.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
-from kingslayer.checkers.maelstrom.kafka import Kafka
+from kingslayer.checkers.objects.answers import Availability, Echo
+from kingslayer.checkers.objects.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
+from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.history import History
 from kingslayer.op import FINAL, RUN
 from kingslayer.protocols import Checker

@@ -10,7 +10,7 @@ import pytest
 
 from kingslayer.clusters.systems.shared.choices import choose, choose_version
 from kingslayer.errors import UsageError
-from kingslayer.harness.registry import find_system
+from kingslayer.harness.cluster.registry import find_system
 
 LIBRARIES = {"etcd": "grpc", "zookeeper": "kazoo", "nats": "nats", "redis": "redis"}
 

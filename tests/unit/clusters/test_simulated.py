@@ -21,7 +21,7 @@ from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, Sim
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.storage import File
 from kingslayer.errors import ContractError
-from kingslayer.harness.interrupt import run
+from kingslayer.harness.signals.interrupt import run
 
 ECHO = """
 import asyncio

@@ -15,7 +15,7 @@ import pytest
 
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.harness.interrupt import run
+from kingslayer.harness.signals.interrupt import run
 
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[object]]
 InProgram = Callable[[Coroutine[Any, Any, Any]], Any]

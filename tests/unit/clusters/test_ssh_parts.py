@@ -12,7 +12,7 @@ from kingslayer.clusters.backends.ssh.backend import SshBackend
 from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
 from kingslayer.clusters.backends.ssh.look import abilities
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.harness.reach import ports
+from kingslayer.harness.cluster.reach import ports
 
 LOOK = """connection 10.0.0.9 50001 10.0.0.1 22
 machine x86_64

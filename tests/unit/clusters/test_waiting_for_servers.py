@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kingslayer.clusters.backends.memory import MemoryBackend
+from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.nodes import Node
 from tests import virtual_time

@@ -8,9 +8,9 @@ from typing import Any
 
 from kingslayer import workloads
 from kingslayer.config import RunConfig
-from kingslayer.harness.runner import Result, Run
-from kingslayer.harness.session import Session
-from kingslayer.harness.stop import Stop
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.run.runner import Result, Run
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.protocols import Backend, System
 from tests.unit.harness.silent import Silent

@@ -1,4 +1,4 @@
-"""Workers on a virtual clock: a generator is driven as kingslayer.harness.worker does it, without any event loop."""
+"""Workers on a virtual clock: a generator is driven as the workers of a run drive it, without any event loop."""
 
 from __future__ import annotations
 

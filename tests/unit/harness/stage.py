@@ -9,8 +9,8 @@ from random import Random
 from typing import Any
 
 from kingslayer.generator import Generator
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Drive
 from kingslayer.history import History
 from kingslayer.op import Call, Op
 from kingslayer.protocols import Client

@@ -14,9 +14,9 @@ import pytest
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness import campaign
-from kingslayer.harness.campaign import Row
-from kingslayer.harness.children import Outcome
+from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.campaign import Row
+from kingslayer.harness.batch.children import Outcome
 from kingslayer.verdict import Anomaly, OpCounts, Summary
 
 COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")

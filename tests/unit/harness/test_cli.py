@@ -15,9 +15,9 @@ import msgspec
 import pytest
 
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness import session
 from kingslayer.harness.cli import output, run
 from kingslayer.harness.cli.main import cli, main
+from kingslayer.harness.cluster import session
 from kingslayer.history import History
 from kingslayer.nemesis import FAMILIES
 from kingslayer.op import Op

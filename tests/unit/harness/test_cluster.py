@@ -10,8 +10,8 @@ import pytest
 
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.errors import UsageError
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.hooks import LIMITS_S
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.signals.hooks import LIMITS_S
 from kingslayer.protocols import Node, NodeStatus
 from tests.virtual_time import run
 

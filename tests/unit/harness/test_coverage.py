@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from kingslayer.harness.coverage import coverage
+from kingslayer.harness.run.coverage import coverage
 from kingslayer.history import History
 from kingslayer.op import Op
 from kingslayer.verdict import Coverage

@@ -13,8 +13,8 @@ import pytest
 from kingslayer.config import Schedule, Step, When
 from kingslayer.errors import Definite, FaultError
 from kingslayer.generator import nemesis as with_nemesis
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.worker import Drive
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Drive
 from kingslayer.history import History
 from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.op import Call, Op

@@ -12,9 +12,9 @@ import pytest
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.errors import ClusterError, ContractError, Indefinite
 from kingslayer.generator import once
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.hooks import END_S, LIMITS_S, call, limited
-from kingslayer.harness.worker import CLOSE_S, CUT_AGAIN_S, CUTS_MAX, OPEN_MIN_S, TICK_S
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.run.worker import CLOSE_S, CUT_AGAIN_S, CUTS_MAX, OPEN_MIN_S, TICK_S
+from kingslayer.harness.signals.hooks import END_S, LIMITS_S, call, limited
 from kingslayer.op import Call
 from kingslayer.protocols import Node
 from tests import virtual_time

@@ -16,8 +16,8 @@ import pytest
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClientError, ClusterError, Definite, Indefinite
-from kingslayer.harness.client_processes import Hosts
-from kingslayer.harness.client_processes.child import Address
+from kingslayer.harness.cluster.client_processes import Hosts
+from kingslayer.harness.cluster.client_processes.child import Address
 
 HERE = Path(__file__).parent
 CONFIG = RunConfig(system="hosted_system:Hosted")
@@ -173,7 +173,7 @@ def test_even_a_frozen_process_ends_with_its_harness(notes: Path) -> None:
     code = f"""
 import asyncio, signal
 from kingslayer.config import RunConfig
-from kingslayer.harness.client_processes import Hosts
+from kingslayer.harness.cluster.client_processes import Hosts
 async def main():
     hosts = Hosts()
     await hosts.start(2, RunConfig(system={CONFIG.system!r}, options={{"notes": {str(notes)!r}}}), [])

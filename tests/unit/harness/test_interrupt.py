@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.op import NEMESIS
 
 SOON_S = 20.0

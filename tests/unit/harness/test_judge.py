@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from kingslayer.errors import ContractError
-from kingslayer.harness import judge as module
-from kingslayer.harness.judge import judge
+from kingslayer.harness.run import judge as module
+from kingslayer.harness.run.judge import judge
 from kingslayer.history import History
 from kingslayer.op import CONDITION, END, EXCEPTION, FINAL, NEMESIS, RUN, STALL, STATUS, Op
 from kingslayer.verdict import Anomaly, Status, Verdict

@@ -22,8 +22,8 @@ from kingslayer.harness.maelstrom.services import services
 from kingslayer.harness.maelstrom.topology import topology
 from kingslayer.harness.maelstrom.workloads import Broadcast, TxnRwRegister, Workload, checkers_for
 from kingslayer.harness.plugin.programs import Maelstrom
-from kingslayer.harness.stop import Stop
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.op import Call
 from tests.source import ROOT
 from tests.unit.checkers.histories import Did, history

@@ -12,12 +12,12 @@ from click.testing import CliRunner
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.children import Children, Outcome
+from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.batch.night import run
+from kingslayer.harness.batch.night.known import read_known
+from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
+from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.night import run
-from kingslayer.harness.night.known import read_known
-from kingslayer.harness.night.plan import Night, Series, in_order, read_toml, series_of
-from kingslayer.harness.night.results import Results
 from kingslayer.verdict import Anomaly, Summary
 from tests.source import ROOT
 

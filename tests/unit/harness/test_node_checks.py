@@ -12,13 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.clusters.backends.memory import MemoryBackend, MemoryNode
+from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.errors import ContractError
-from kingslayer.harness import node_checks
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.hooks import LIMITS_S
-from kingslayer.harness.node_checks import (
+from kingslayer.harness.cluster import node_checks
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.node_checks import (
     DIFFERENCES_MAX,
     LINES_MAX,
     ROUNDS,
@@ -26,8 +25,9 @@ from kingslayer.harness.node_checks import (
     differences,
     fetch_logs,
 )
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.store import RunFolder
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.hooks import LIMITS_S
 from kingslayer.history import History
 from kingslayer.op import Op
 from kingslayer.protocols import Node, NodeDigest

@@ -15,9 +15,9 @@ import msgspec
 import pytest
 
 from kingslayer.errors import ClusterError, ContractError
-from kingslayer.exceptions import exceptions
-from kingslayer.harness.recorder import EXCEPTIONS_MAX, TRACEBACK_CHARS_MAX, Recorder
+from kingslayer.harness.run.recorder import EXCEPTIONS_MAX, TRACEBACK_CHARS_MAX, Recorder
 from kingslayer.history import History
+from kingslayer.unexpected import exceptions
 
 
 def ticking() -> Any:
@@ -137,7 +137,7 @@ def test_a_file_is_never_written_twice(tmp_path: Path) -> None:
 FOR_EVER = """
 import sys
 from pathlib import Path
-from kingslayer.harness.recorder import Recorder
+from kingslayer.harness.run.recorder import Recorder
 recorder = Recorder(Path(sys.argv[1]))
 for number in range(10**9):
     recorder.record(number % 7, "invoke" if number // 7 % 2 == 0 else "ok", "write", "n1", "k", "é" * 20)
@@ -168,7 +168,7 @@ UNTIL_FULL = """
 import resource, sys
 from pathlib import Path
 from kingslayer.errors import ClusterError
-from kingslayer.harness.recorder import Recorder
+from kingslayer.harness.run.recorder import Recorder
 if sys.argv[2]:
     resource.setrlimit(resource.RLIMIT_FSIZE, (int(sys.argv[2]), int(sys.argv[2])))
 recorder = Recorder(Path(sys.argv[1]))

@@ -12,8 +12,8 @@ import pytest
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.harness import registry
-from kingslayer.harness.registry import BACKENDS, choose_backend, find_backend, find_system, split_system
+from kingslayer.harness.cluster import registry
+from kingslayer.harness.cluster.registry import BACKENDS, choose_backend, find_backend, find_system, split_system
 from kingslayer.protocols import Unavailable
 
 

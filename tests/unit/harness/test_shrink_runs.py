@@ -12,13 +12,13 @@ import pytest
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness import session
-from kingslayer.harness.children import Children, Outcome
-from kingslayer.harness.shrink import cases
-from kingslayer.harness.shrink.cases import Case
-from kingslayer.harness.shrink.rates import Rate, decide
-from kingslayer.harness.shrink.run import _Trials, shrink
-from kingslayer.harness.shrink.shrinker import Shrinker
+from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.batch.shrink import cases
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.rates import Rate, decide
+from kingslayer.harness.batch.shrink.run import _Trials, shrink
+from kingslayer.harness.batch.shrink.shrinker import Shrinker
+from kingslayer.harness.cluster import session
 from kingslayer.nemesis.schedule.file import check
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.verdict import Anomaly, OpCounts, Summary

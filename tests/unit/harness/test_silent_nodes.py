@@ -12,13 +12,13 @@ from unittest.mock import ANY
 import pytest
 
 from kingslayer.checkers.every_run.recovery import BOUND_S, Silence
-from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.config import RunConfig
 from kingslayer.errors import ContractError
-from kingslayer.harness import recovery
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.recovery import POLL_S, silent_nodes
+from kingslayer.harness.cluster import recovery
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.recovery import POLL_S, silent_nodes
 from kingslayer.protocols import Node
 from kingslayer.reports.text import explain
 from tests import virtual_time

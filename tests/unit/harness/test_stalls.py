@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.errors import ClusterError
-from kingslayer.harness.recorder import Recorder
-from kingslayer.harness.stalls import record_own_stalls
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.stalls import record_own_stalls
 from kingslayer.history import History
 from kingslayer.stalls import Stall, stalls
 from tests import virtual_time

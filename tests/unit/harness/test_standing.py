@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.session import Session
-from kingslayer.harness.standing import StandingCluster
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.nemesis import parts_for
 from tests.unit.harness.silent import Silent
 

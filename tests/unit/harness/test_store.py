@@ -11,7 +11,7 @@ import pytest
 from kingslayer.config import RunConfig, RunRecord
 from kingslayer.errors import ClusterError, HistoryError, UsageError
 from kingslayer.harness.check import load
-from kingslayer.harness.store import HISTORY, REPORT, RUN, VERDICT, RunFolder
+from kingslayer.harness.run.store import HISTORY, REPORT, RUN, VERDICT, RunFolder
 from kingslayer.verdict import Summary
 
 RECORD = RunRecord(config=RunConfig(system="memory", options={"bug": "x"}), name="n", started="s", nodes={"n1": "ip"})

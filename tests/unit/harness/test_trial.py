@@ -19,12 +19,12 @@ import pytest
 from kingslayer.config import RunConfig
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Claim, Grant, Leadership, Task, TaskStatus
-from kingslayer.harness.answers import PROTOCOLS, methods
-from kingslayer.harness.interrupt import stopped_by_signals
-from kingslayer.harness.stop import Stop
+from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
+from kingslayer.harness.signals.interrupt import stopped_by_signals
+from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.trial.calls import Calls, closing
-from kingslayer.harness.trial.prover import prove
-from kingslayer.harness.trial.proxies import Proxies
+from kingslayer.harness.trial.facet_changes import prove
+from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.run import try_system
 from tests.unit.harness.silent import Silent
 

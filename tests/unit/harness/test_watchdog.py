@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from kingslayer.errors import ClientError, ContractError
-from kingslayer.harness import interrupt, watchdog
-from kingslayer.harness.hooks import limited
-from kingslayer.harness.interrupt import Interrupted, certainly, interruptible, run, stopped_by_signals
-from kingslayer.harness.stop import Stop
+from kingslayer.harness.signals import interrupt, watchdog
+from kingslayer.harness.signals.hooks import limited
+from kingslayer.harness.signals.interrupt import Interrupted, certainly, interruptible, run, stopped_by_signals
+from kingslayer.harness.signals.stop import Stop
 
 LONG_S = 30.0
 BLOCKED_S = 0.05

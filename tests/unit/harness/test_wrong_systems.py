@@ -10,10 +10,10 @@ import pytest
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.config import RunConfig
 from kingslayer.errors import ContractError
-from kingslayer.exceptions import exceptions
-from kingslayer.harness.cluster import Cluster
-from kingslayer.harness.hooks import hook
-from kingslayer.harness.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.signals.hooks import hook
+from kingslayer.unexpected import exceptions
 from kingslayer.verdict import Summary
 from tests.unit.harness import rude_system, virtual_runs, wrong_systems
 from tests.unit.harness.silent import Silent
@@ -195,7 +195,9 @@ def test_a_mistake_that_hides_the_system_accuses_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str, calls: int, verdict: str
 ) -> None:
     """No node seems to serve, or no operation succeeds, but that is no proof of anything."""
-    monkeypatch.setattr("kingslayer.harness.recovery.load", lambda: 1.0)  # a busy machine would be another reason
+    monkeypatch.setattr(
+        "kingslayer.harness.cluster.recovery.load", lambda: 1.0
+    )  # a busy machine would be another reason
     summary = rudely(monkeypatch, tmp_path, method, KeyError, calls)
     assert (summary.verdict, summary.anomalies) == (verdict, ())
     assert "raised KeyError: 0 at rude_system.py:" in f"{summary.error} {summary.reasons}"

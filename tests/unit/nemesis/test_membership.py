@@ -13,7 +13,7 @@ import pytest
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.config import RunConfig, Schedule, Step
 from kingslayer.errors import FaultError, UsageError
-from kingslayer.harness.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import Nemesis, family, measure
 from kingslayer.nemesis.schedule.run_plan import check_possible
 from kingslayer.op import Call

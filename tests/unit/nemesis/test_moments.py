@@ -12,7 +12,7 @@ import pytest
 from kingslayer.capabilities import NodeStatus
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.errors import Definite
-from kingslayer.harness.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import MomentWatcher, Nemesis
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MOMENTS, has_come
 from kingslayer.op import Call

@@ -18,7 +18,16 @@ from kingslayer.reports import html  # noqa: F401
 
 pytest_plugins = ["pytester"]
 
-HEAVY = ("numpy", "msgspec", "asyncio", "docker", "grpc", "click", "kingslayer.harness.session", "kingslayer.history")
+HEAVY = (
+    "numpy",
+    "msgspec",
+    "asyncio",
+    "docker",
+    "grpc",
+    "click",
+    "kingslayer.harness.cluster.session",
+    "kingslayer.history",
+)
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "-Werror")
 
 ONE_RUN = """

@@ -15,7 +15,7 @@ import msgspec
 import numpy as np
 
 from kingslayer.config import RunConfig, RunRecord
-from kingslayer.harness.coverage import coverage
+from kingslayer.harness.run.coverage import coverage
 from kingslayer.history import History
 from kingslayer.nemesis.grudge import grudge
 from kingslayer.op import Op

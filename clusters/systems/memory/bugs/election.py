@@ -9,10 +9,10 @@ from random import Random
 from typing import Final
 
 from kingslayer.clusters.systems.coordinator.connection import path_of
-from kingslayer.clusters.systems.coordinator.machine.keys import Value
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
 from kingslayer.clusters.systems.memory.bugs.lock import DoubleGrant, EarlyExpiry, NeverExpires, OldTokens
 from kingslayer.clusters.systems.memory.machine import Machine, Query
+from kingslayer.coordinator.machine.keys import Value
+from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
 
 MISHAP: Final = 0.2
 """How often something goes wrong under the bugs that happen sometimes."""

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.systems.coordinator.machine.keys import Value
-from kingslayer.clusters.systems.coordinator.machine.outcome import Outcome
-from kingslayer.clusters.systems.coordinator.machine.state import State
-from kingslayer.clusters.systems.coordinator.raft.members import Configuration
 from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.coordinator.machine.keys import Value
+from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.raft.members import Configuration
 
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""

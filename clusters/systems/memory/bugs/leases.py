@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.coordinator.machine.leases import Leases
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
 from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.coordinator.machine.leases import Leases
+from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
 
 
 class Ended(Machine):

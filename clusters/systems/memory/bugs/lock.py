@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
 from kingslayer.clusters.systems.memory.bugs.leases import Ended, EndsEarly, NeverEnds, Revives
 from kingslayer.clusters.systems.memory.machine import Machine, Query
+from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
 
 MISHAP: Final = 0.05
 """How often a held lock is granted again under the bug lock-double-grant."""

@@ -7,9 +7,9 @@ from collections.abc import Collection
 from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.coordinator.machine.state import Results
-from kingslayer.clusters.systems.coordinator.raft.members import Configuration
 from kingslayer.clusters.systems.memory.machine import Machine, members_of
+from kingslayer.coordinator.machine.state import Results
+from kingslayer.coordinator.raft.members import Configuration
 from kingslayer.facets import Member
 
 MISHAP: Final = 0.2

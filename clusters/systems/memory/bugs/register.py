@@ -7,12 +7,12 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.backends.memory import MemoryNode
+from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.coordinator.connection import path_of
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
-from kingslayer.clusters.systems.coordinator.machine.state import Results
 from kingslayer.clusters.systems.memory.machine import Machine, Query
 from kingslayer.clusters.systems.memory.replicas import Replicas
+from kingslayer.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
+from kingslayer.coordinator.machine.state import Results
 
 LAG_WRITES: Final = 8
 """How many writes the followers lag behind under the bug stale-reads."""

@@ -7,9 +7,9 @@ from random import Random
 from typing import Any, Final
 from zlib import crc32
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome, outcome
-from kingslayer.clusters.systems.coordinator.machine.tasks import COMPLETED, SUBMITTED, Task, Tasks
 from kingslayer.clusters.systems.memory.machine import Machine, Query
+from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.coordinator.machine.tasks import COMPLETED, SUBMITTED, Task, Tasks
 
 MISHAP: Final = 0.02
 """How often something goes wrong under the bugs that happen sometimes."""

@@ -8,10 +8,10 @@ from collections.abc import Collection, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
-from kingslayer.clusters.systems.coordinator.machine.state import ABSENT, State
-from kingslayer.clusters.systems.coordinator.node.requests import canonical
 from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
+from kingslayer.coordinator.machine.state import ABSENT, State
+from kingslayer.coordinator.node.requests import canonical
 
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""

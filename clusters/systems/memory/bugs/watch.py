@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kingslayer.clusters.systems.coordinator.machine.keys import Change
 from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.coordinator.machine.keys import Change
 from kingslayer.errors import Definite
 
 MISHAP: Final = 0.05

@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.clusters.systems.coordinator.bugs import BUGS
-from kingslayer.clusters.systems.coordinator.node import disk
-from kingslayer.clusters.systems.coordinator.node.disk import DamagedError, Disk, Write, WrongFileError
-from kingslayer.clusters.systems.coordinator.node.recovery import BLOCK, RECORDS_AT, identity, recover
-from kingslayer.clusters.systems.coordinator.raft.contract import Vote
-from kingslayer.clusters.systems.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.bugs import BUGS
+from kingslayer.coordinator.node import disk
+from kingslayer.coordinator.node.disk import DamagedError, Disk, Write, WrongFileError
+from kingslayer.coordinator.node.recovery import BLOCK, RECORDS_AT, identity, recover
+from kingslayer.coordinator.raft.contract import Vote
+from kingslayer.coordinator.raft.messages import Entry, Snapshot
 
 SECTOR = 512
 """Disks write a sector as a whole or not at all."""

@@ -14,11 +14,11 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kingslayer.clusters.systems.coordinator.machine.outcome import DONE, Outcome
-from kingslayer.clusters.systems.coordinator.machine.state import State
-from kingslayer.clusters.systems.coordinator.node import watches
-from kingslayer.clusters.systems.coordinator.node.api import handle, watch_fields
-from kingslayer.clusters.systems.coordinator.node.http import (
+from kingslayer.coordinator.machine.outcome import DONE, Outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.node import watches
+from kingslayer.coordinator.node.api import handle, watch_fields
+from kingslayer.coordinator.node.http import (
     BODY_BYTES_MAX,
     HEAD_BYTES_MAX,
     Connection,
@@ -26,11 +26,11 @@ from kingslayer.clusters.systems.coordinator.node.http import (
     Server,
     take_request,
 )
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
-from kingslayer.clusters.systems.coordinator.node.replica import Replica
-from kingslayer.clusters.systems.coordinator.node.requests import BadRequestError
-from kingslayer.clusters.systems.coordinator.raft.contract import Saved, Timing
-from kingslayer.clusters.systems.coordinator.raft.members import founded
+from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.replica import Replica
+from kingslayer.coordinator.node.requests import BadRequestError
+from kingslayer.coordinator.raft.contract import Saved, Timing
+from kingslayer.coordinator.raft.members import founded
 
 
 def anybody(authorization: str) -> bool:

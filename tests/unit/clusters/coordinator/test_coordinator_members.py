@@ -6,7 +6,7 @@ import json
 from itertools import count
 from typing import Any
 
-from kingslayer.clusters.systems.coordinator.node.api import handle
+from kingslayer.coordinator.node.api import handle
 from tests.unit.clusters.coordinator.test_coordinator_http import Alone
 
 Request = tuple[str, str, Any]

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.clusters.systems.coordinator.node import wire
-from kingslayer.clusters.systems.coordinator.node.messages import (
+from kingslayer.coordinator.node import wire
+from kingslayer.coordinator.node.messages import (
     Farewell,
     Forward,
     Greeting,
@@ -20,10 +20,10 @@ from kingslayer.clusters.systems.coordinator.node.messages import (
     ReadRequest,
     Refusal,
 )
-from kingslayer.clusters.systems.coordinator.node.peers import HELLO_BYTES_MAX, Identity, Peers, Receiver
-from kingslayer.clusters.systems.coordinator.node.wire import MalformedError, PeerMessage, frame, take_message
-from kingslayer.clusters.systems.coordinator.raft.members import Member
-from kingslayer.clusters.systems.coordinator.raft.messages import (
+from kingslayer.coordinator.node.peers import HELLO_BYTES_MAX, Identity, Peers, Receiver
+from kingslayer.coordinator.node.wire import MalformedError, PeerMessage, frame, take_message
+from kingslayer.coordinator.raft.members import Member
+from kingslayer.coordinator.raft.messages import (
     Append,
     AppendReply,
     Entry,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
-from kingslayer.clusters.systems.coordinator.node.parts import Parts
-from kingslayer.clusters.systems.coordinator.node.replica import Replica
-from kingslayer.clusters.systems.coordinator.raft.contract import Saved, Timing, Vote
-from kingslayer.clusters.systems.coordinator.raft.members import LEARNER, founded
+from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.replica import Replica
+from kingslayer.coordinator.raft.contract import Saved, Timing, Vote
+from kingslayer.coordinator.raft.members import LEARNER, founded
 
 
 def work(replica: Replica) -> Replica:

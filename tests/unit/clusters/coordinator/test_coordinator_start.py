@@ -19,10 +19,10 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.systems.coordinator.install import install
-from kingslayer.clusters.systems.coordinator.node.__main__ import CANNOT_RUN, DAMAGED, SECRET, WRONG_USE, main
-from kingslayer.clusters.systems.coordinator.node.disk import Disk
-from kingslayer.clusters.systems.coordinator.node.recovery import BLOCK
 from kingslayer.clusters.systems.coordinator.system import Coordinator
+from kingslayer.coordinator.node.__main__ import CANNOT_RUN, DAMAGED, SECRET, WRONG_USE, main
+from kingslayer.coordinator.node.disk import Disk
+from kingslayer.coordinator.node.recovery import BLOCK
 from tests.contract.local_node import LocalNode
 
 MEMBERS = "127.0.0.1:1,127.0.0.1:2"
@@ -77,7 +77,7 @@ def test_wrong_flags(
 def test_a_signal_while_a_node_starts_is_no_error(tmp_path: Path, wait_s: float) -> None:
     """Whenever it comes, kingslayer does not take what the node prints for an unexpected error."""
     words = ["--node=1", f"--members={MEMBERS}", f"--data={tmp_path}"]
-    argv = [sys.executable, "-m", "kingslayer.clusters.systems.coordinator.node", *words]
+    argv = [sys.executable, "-m", "kingslayer.coordinator.node", *words]
     pipe: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     # A process that a shell started in the background ignores SIGINT, and so would its children.
     with subprocess.Popen(argv, **pipe, preexec_fn=partial(signal.signal, signal.SIGINT, signal.SIG_DFL)) as node:

@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from kingslayer.clusters.systems.coordinator.node import peers, wire
-from kingslayer.clusters.systems.coordinator.node.messages import Forward
-from kingslayer.clusters.systems.coordinator.node.wire import PIECE_BYTES, PeerMessage
-from kingslayer.clusters.systems.coordinator.raft.messages import Install
+from kingslayer.coordinator.node import peers, wire
+from kingslayer.coordinator.node.messages import Forward
+from kingslayer.coordinator.node.wire import PIECE_BYTES, PeerMessage
+from kingslayer.coordinator.raft.messages import Install
 
 LARGE = 500 * PIECE_BYTES + 1
 

@@ -1,1 +1,0 @@
-"""Checkers of the promises that only the workloads of Maelstrom make."""

@@ -1,0 +1,124 @@
+"""The checkers of progress: each task is handed out to a worker, and so is a lock or a leadership that is free."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+from msgspec import UNSET
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.locks.holders import GRANTS, holds_of
+from kingslayer.checkers.words import seconds
+from kingslayer.history import History, Operation
+from kingslayer.verdict import Verdict
+
+
+@dataclass(frozen=True, slots=True)
+class Delivery:
+    """Each submitted task is handed out. If claims expire, it is handed out again after its first worker died.
+
+    Detects: "lost task": a task waits, and idle workers are told for `wait_s` that there is none.
+
+    Cannot detect: the loss of a task that failed or was claimed twice, since no number of retries is promised; as many
+    losses as there are claims of unknown outcome, where the verdict is unknown.
+
+    Cost: O(n).
+
+    Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task, so more
+    tasks than that must be missing. One empty answer proves nothing, because a claim may lose a race. The wait begins
+    with the first empty answer after all other work. Each answer adds at most a tenth of `wait_s` to it, so a machine
+    that stalls does not use it up.
+
+    Args:
+        wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
+    """
+
+    wait_s: float
+    name = "delivery"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
+        missing = _missing(history)
+        if len(missing) <= sum(claim.outcome == "info" for claim in history.operations(["claim"])):
+            reason = f"{len(missing)} tasks are missing, but claims that raised an exception may have taken them"
+            return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
+        empty = _last_refusals(history)
+        if not _asked_for(self.wait_s, empty):
+            return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
+        task, cause = missing[0].invocation.key, missing[0]
+        at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
+        what = "was submitted" if cause.invocation.f == "submit" else "lost its worker"
+        summary = (
+            f"the task {task} {what} at {at}, and no worker got it afterwards: {len(empty):,} claims from {first} to "
+            f"{last} found no task (tasks missing: {len(missing)})"
+        )
+        return verdict_of(self.name, [Finding("lost task", summary, events_of(cause, empty[0], empty[-1]), task)])
+
+
+@dataclass(frozen=True, slots=True)
+class Succession:
+    """Somebody gets the lock or the leadership after its last holder gave it back, or after it expired.
+
+    Detects: "stuck": the lock should be free, but all workers are refused for `wait_s`, until the end of the run.
+
+    Cannot detect: a long wait that ends. A worker may also keep the lock after a call of unknown outcome, or after its
+    death if nothing expires. If nobody gets the lock again in these cases, the verdict is unknown.
+
+    Cost: O(n).
+
+    Why it is sound: all outcomes are known, so nobody holds it without a grant in the history. The last grant was given
+    back, or its timeout is part of the wait. The wait is measured as in Delivery, so a stall does not use it up.
+
+    Args:
+        wait_s: how long workers may have to ask, including the timeout if holds expire.
+        expires: whether they do.
+    """
+
+    wait_s: float
+    expires: bool
+    name = "succession"
+
+    def check(self, history: History) -> Verdict:
+        """Look at the time after the last grant."""
+        operations = [*history.operations()]
+        last = max(holds_of(history, None).get(None, ()), key=lambda hold: hold.grant.end_ns, default=None)
+        end_ns = max((each.completion.time for each in operations if each.completion), default=0)
+        if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
+            return verdict_of(self.name, ())
+        grant, ending, refusals = last.grant, last.ending, _last_refusals(history)
+        is_given_back = ending and ending.answer and ending.invocation.f != "die"
+        is_free = (is_given_back or self.expires) and all(each.outcome != "info" for each in operations)
+        at, end = seconds(grant.end_ns, end_ns)
+        summary = f"{grant.who} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
+        if not (is_free and _asked_for(self.wait_s, refusals)):
+            return Verdict(
+                status="unknown", reasons=(f"{summary}; the calls since then do not prove that it is stuck",)
+            )
+        why = "was given back" if is_given_back else "should have expired"
+        summary += f": {len(refusals):,} calls were refused, although it {why}"
+        evidence = events_of(*filter(None, (grant, ending, refusals[0], refusals[-1])))
+        return verdict_of(self.name, [Finding("stuck", summary, evidence)])
+
+
+def _last_refusals(history: History) -> list[Operation]:
+    """Return the refused requests for a task, the lock or the leadership that began after the last success."""
+    busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
+    refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
+    return [
+        each for each in refused if each.completion and each.completion.observed is not UNSET
+    ]  # an error is no refusal
+
+
+def _asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
+    """Return whether workers asked for so long. A gap counts for a tenth of it at most."""
+    return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
+
+
+def _missing(history: History) -> list[Operation]:
+    """Return for each task that still waits the operation since which it does: its submission, or a worker's death."""
+    claims = holds_of(history, None)
+    never = [each for each in history.operations(["submit"]) if each.answer and each.invocation.key not in claims]
+    dead = [each for each in history.operations(["die"]) if each.answer and len(claims[each.invocation.key]) == 1]
+    return never + dead

@@ -1,0 +1,25 @@
+"""Bugs in the log."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kingslayer.coordinator.raft.log import Log
+from kingslayer.coordinator.raft.messages import Entry
+
+
+class TailKept(Log):
+    """Reported for mofa (pull request 1151)."""
+
+    def replace(self, entries: Sequence[Entry]) -> None:
+        self._entries[entries[0].index - 1 : entries[-1].index] = entries
+        self.last = self.base + len(self._entries)
+
+
+class AppendTruncates(Log):
+    """Reported for raftos (issue 26)."""
+
+    def merge(self, entries: Sequence[Entry]) -> Sequence[Entry]:
+        if entries:
+            self.replace(entries)
+        return entries

@@ -1,0 +1,40 @@
+"""Bugs in what a node promises: to other nodes before it is on the disk, and to clients before it is committed."""
+
+from __future__ import annotations
+
+from kingslayer.coordinator.machine.outcome import DONE, outcome
+from kingslayer.coordinator.node.parts import Messages
+from kingslayer.coordinator.node.writes import Answer, Batch, Writes
+from kingslayer.coordinator.raft.contract import Effects
+from kingslayer.coordinator.raft.messages import AppendReply, Message, VoteReply
+
+
+def votes_at_once(effects: Effects) -> tuple[Messages, Messages]:
+    """After a restart the node votes again in the same term. Reported for PySyncObj (issues 84 and 202)."""
+    return _at_once(effects, VoteReply)
+
+
+def entries_at_once(effects: Effects) -> tuple[Messages, Messages]:
+    """A power cut takes what was acknowledged. Reported for tikv (issue 994) and yugabyte-db (issue 32875)."""
+    return _at_once(effects, AppendReply)
+
+
+def _at_once(effects: Effects, kind: type[Message]) -> tuple[Messages, Messages]:
+    hasty = [one for one in effects.promises if isinstance(one[1], kind)]
+    return [*effects.now, *hasty], [one for one in effects.promises if not isinstance(one[1], kind)]
+
+
+class AnswerByIndex(Writes):
+    """Whoever waits for entry 57 is answered when any entry 57 is committed. Reported for redpanda (PR 3003)."""
+
+    def outlived(self, term: int) -> list[Answer]:
+        return [(client, outcome(DONE, revision=0)) for client, _ in super().outlived(term)]
+
+
+class ForwardedTwice(Writes):
+    """A new leader gets what the old one did not answer, and may have both. Reported for curvine (issue 676)."""
+
+    def take(self, term: int) -> Batch | None:
+        for number in [number for number, (sent, _) in self._sent.items() if sent < term]:
+            self._new[number] = self._sent.pop(number)[1]
+        return super().take(term)

@@ -1,0 +1,64 @@
+"""The members of the cluster, and the changes that clients have asked for. They happen one after the other."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, REFUSED, Outcome, outcome
+from kingslayer.coordinator.raft.members import Change, Configuration
+
+
+class Members:
+    """The members, as the log says.
+
+    Attributes:
+        now: the newest configuration.
+    """
+
+    def __init__(self) -> None:
+        self.now = Configuration()
+        self._wanted: list[tuple[int, Change]] = []  # each with the number of its request
+
+    def dump(self) -> Any:
+        """Return the changes that wait. Raft keeps the configuration."""
+        return self._wanted
+
+    def load(self, data: Any, now: Configuration) -> None:
+        """Take over what `dump` returned."""
+        self.now = now
+        self._wanted = [(number, change) for number, change in data]
+
+    @property
+    def next_change(self) -> Change | None:
+        """What the leader has to do next; None if nobody waits for a change."""
+        return self._wanted[0][1] if self._wanted else None
+
+    def ask(self, number: int, change: Change) -> Outcome | None:
+        """Take a request. Return its outcome if the change is not possible; None if it has to wait."""
+        if not self._wanted and (refusal := self._refusal(change)) is not None:
+            return refusal
+        self._wanted.append((number, change))
+        return None
+
+    def configure(self, new: Configuration) -> list[tuple[int, Outcome | None]]:
+        """Take over the next configuration of the log. Return the outcomes of requests, by their numbers."""
+        before, self.now = self.now, new
+        results: list[tuple[int, Outcome | None]] = []
+        if self._wanted and new != before and new == before.after(self._wanted[0][1]):
+            number, (name, *arguments) = self._wanted.pop(0)
+            results.append((number, outcome(DONE, id=new.last_id if name == "add" else arguments[0])))
+        while self._wanted and (refusal := self._refusal(self._wanted[0][1])) is not None:
+            results.append((self._wanted.pop(0)[0], refusal))
+        return results
+
+    def _refusal(self, change: Change) -> Outcome | None:
+        """Say why a change is not possible; None if it is."""
+        if self.now.after(change) != self.now:
+            return None
+        name, what, *_ = change
+        if name == "add":
+            found = next(number for number, member in self.now.members.items() if member.address == what)
+            return outcome(REFUSED, error=f"member {found} has this address; to replace it, remove it first", id=found)
+        if what in self.now.members:
+            return outcome(REFUSED, error="the last member that votes cannot leave")
+        return outcome(NO_SUCH_KEY, error="no such member")

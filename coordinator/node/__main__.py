@@ -1,0 +1,180 @@
+"""The command that starts a node. `--help` lists its arguments."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import gc
+import ipaddress
+import os
+import re
+import signal
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from random import Random, SystemRandom
+from typing import Final
+
+from kingslayer.coordinator.bugs import BUGS, Bug
+from kingslayer.coordinator.node.disk import DamagedError, WrongFileError, owner
+from kingslayer.coordinator.node.join import NotAddedError, join
+from kingslayer.coordinator.node.loop import Node, RemovedError
+from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.peers import Identity
+from kingslayer.coordinator.node.replica import ENTRIES_MAX
+from kingslayer.coordinator.raft.contract import Timing
+from kingslayer.coordinator.raft.members import founded
+
+WRONG_USE: Final = 2
+CANNOT_RUN: Final = 3
+DAMAGED: Final = 4
+REMOVED: Final = 5
+SECRET: Final = "KINGSLAYER_SECRET"  # noqa: S105 (the name of a variable)
+
+
+Log = Callable[[str], None]
+
+
+def main() -> None:
+    """Run a node until it is told to end."""
+    try:
+        sys.exit(asyncio.run(serve(sys.argv[1:], os.environ, _print)))
+    except KeyboardInterrupt:
+        _line(_print, "ended before it served anybody")
+
+
+async def simulated(words: Sequence[str], environment: Mapping[str, str]) -> int:
+    """Run a node in a simulation; see docs/how-to-simulate.md."""
+    return await serve(words, environment, print)
+
+
+async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) -> int:
+    """Run a node, and return the exit code.
+
+    Args:
+        words: the arguments of the command.
+        environment: has the secret.
+        log: prints a line.
+    """
+    arguments = _arguments(words, environment)
+    code, why = 0, "ended, as it was told to"
+    try:
+        await _serve(arguments, partial(_line, log))
+    except DamagedError as error:
+        hint = "restore the folder; never start this node with an empty one, since it would forget its votes"
+        code, why = DAMAGED, f"damaged data: {arguments.data}: {error}; {hint}"
+    except WrongFileError as error:
+        code, why = WRONG_USE, f"wrong data: {error}"
+    except NotAddedError as error:
+        code, why = CANNOT_RUN, f"the cluster did not add this node: {error}"
+    except RemovedError:
+        code = REMOVED
+        why = "this node was removed from the cluster; to come back, delete its folder and use --join"
+    except OSError as error:
+        code, why = CANNOT_RUN, f"cannot go on: {error}"
+    _line(log, why)
+    return code
+
+
+def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser("coordinator", description="Run one node of a cluster.")
+    parser.add_argument("--node", type=int, help="the number of this node: 1 is the first one in --members")
+    parser.add_argument(
+        "--members", type=_addresses, default={}, help="IP:PORT of all nodes of a new cluster, equal on all nodes"
+    )
+    parser.add_argument(
+        "--join", type=_address, help="instead: IP:PORT where a member of a running cluster has clients"
+    )
+    parser.add_argument("--address", type=_address, help="with --join: IP:PORT of this node, for other nodes")
+    parser.add_argument("--client-port", type=_port, default=7400, help="where clients connect (default: %(default)s)")
+    parser.add_argument("--data", type=Path, required=True, help="the folder for this node's data")
+    parser.add_argument(
+        "--entries", type=int, default=ENTRIES_MAX, help="how long the log can get (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--cluster", type=_name, default="kingslayer", help="a name; nodes of other clusters are refused"
+    )
+    parser.add_argument("--bug", choices=sorted(BUGS), help="switch on one deliberate mistake")
+    arguments = parser.parse_args(words)
+    if arguments.join is None and arguments.node not in arguments.members:
+        parser.error(f"--node: there are the nodes 1 to {len(arguments.members)}")
+    if arguments.join is not None and (arguments.address is None or arguments.members or arguments.node):
+        parser.error("--join: needs --address, and neither --node nor --members")
+    arguments.address = arguments.address or arguments.members[arguments.node]
+    arguments.secret = environment.get(SECRET, "")
+    if not re.fullmatch("[!-~]*", arguments.secret):
+        parser.error(f"{SECRET} may have letters, digits and signs of ASCII, and no spaces")
+    if not arguments.secret and not ipaddress.ip_address(arguments.address[0]).is_loopback:
+        parser.error(f"others can reach this address: set {SECRET} to a secret that nodes and clients share")
+    return arguments
+
+
+def _addresses(text: str) -> dict[int, tuple[str, int]]:
+    found = [_address(one) for one in text.split(",")]
+    if len(set(found)) < len(found):
+        raise argparse.ArgumentTypeError("two nodes have the same address")
+    return dict(enumerate(found, 1))
+
+
+def _address(text: str) -> tuple[str, int]:
+    ip, _, port = text.strip().rpartition(":")
+    try:
+        return str(ipaddress.ip_address(ip.strip("[]"))), _port(port)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is no IP:PORT") from None
+
+
+def _text(address: tuple[str, int]) -> str:
+    return "{}:{}".format(*address)
+
+
+def _port(text: str) -> int:
+    if not re.fullmatch("[0-9]{1,5}", text) or not 0 < int(text) < 1 << 16:
+        raise argparse.ArgumentTypeError(f"{text!r} is no port from 1 to 65535")
+    return int(text)
+
+
+def _name(text: str) -> str:
+    if not re.fullmatch("[ -~]{1,100}", text):
+        raise argparse.ArgumentTypeError("a name has 1 to 100 characters of ASCII")
+    return text
+
+
+async def _serve(arguments: argparse.Namespace, log: Log) -> None:
+    bug = BUGS[arguments.bug] if arguments.bug else Bug("", Parts())
+    parts = bug.parts
+    address, founders = _text(arguments.address), [_text(each) for each in arguments.members.values()]
+    number = arguments.node or owner(arguments.data) or await join(arguments.join, address, arguments.secret)
+    disk = parts.disk(arguments.data, arguments.cluster, number)
+    found = disk.recovered
+    dropped = f", and dropped {found.torn} bytes that a power cut had torn" if found.torn else ""
+    log(f"node {number} of {arguments.cluster!r}: read {len(found.saved.entries)} entries{dropped}")
+    random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (time-outs, not secrets)
+    replica = bug.replica(number, founded(founders), found.saved, random, Timing(), parts, arguments.entries)
+    identity = Identity(arguments.cluster, number, address, ",".join(founders), arguments.secret)
+    node = Node(replica, disk, identity, arguments.secret, log)
+    gc.collect()
+    gc.freeze()  # what was read lives as long as the process
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, lambda: asyncio.ensure_future(node.end()))
+    ip, port = arguments.address
+    await node.run(ip, port, arguments.client_port)
+
+
+def _line(log: Log, text: str) -> None:
+    now = time.time()
+    log(f"{time.strftime('%Y-%m-%d %H:%M:%S', time.localtime(now))}.{int(now % 1 * 1000):03} {text}")
+
+
+def _print(line: str) -> None:
+    """Print a line. The node goes on if that fails: the log may be on a disk that is full."""
+    with contextlib.suppress(OSError):
+        os.write(sys.stdout.fileno(), f"{line}\n".encode(errors="replace"))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,254 @@
+"""The requests that clients send, as paths and JSON, and what they mean for the replica.
+
+| request | body | does |
+|---|---|---|
+| `GET /keys/KEY` | | reads a key, linearizably |
+| `PUT /keys/KEY` | `{"value": …, "if": …, "lease": …}` | sets it; with `if`, only if it has this value |
+| `POST /keys/KEY` | `{"value": …, "ttl_s": …, "wait_s": …}` | adds it with a lease of its own |
+| `DELETE /keys/KEY` | | removes it |
+| `GET /changes?prefix=…&from=…` | | streams all changes from a revision on; without `from`: from now on |
+| `GET /revision` | | returns the revision of the newest change, linearizably |
+| `PUT /compaction` | `{"revision": …}` | drops the changes before a revision |
+| `POST /leases` | `{"ttl_s": …}` | grants a lease |
+| `GET /leases/ID` | | says whether it is valid |
+| `PUT /leases/ID`, `DELETE /leases/ID` | | renews it, revokes it |
+| `/tasks`, `/claims` | | see task_api.py |
+| `/transactions` | | see transaction_api.py |
+| `/members`, `/health` | | see member_api.py |
+| `GET /status`, `GET /digest?index=…` | | what this node knows, without asking the others |
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Hashable, Mapping
+from functools import lru_cache
+from math import isfinite
+from typing import Any, Final
+from urllib.parse import parse_qsl, unquote
+
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, Outcome, outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.node.member_api import MEMBER_ROUTES
+from kingslayer.coordinator.node.replica import Replica
+from kingslayer.coordinator.node.requests import (
+    BadRequestError,
+    Fields,
+    Route,
+    canonical,
+    check_fields,
+    checked_key,
+    microseconds,
+    whole,
+)
+from kingslayer.coordinator.node.task_api import TASK_ROUTES
+from kingslayer.coordinator.node.transaction_api import TRANSACTION_ROUTES
+
+NOT_ALLOWED: Final = 405
+LEVELS_MAX: Final = 100
+WAIT_US_MAX: Final = 4_000_000
+"""A request can wait so long for a key. The node answers every request somewhat later than this."""
+
+
+def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes | Fields) -> Outcome | None:
+    """Carry out a request.
+
+    Args:
+        replica: of this node.
+        client: gets the outcome in a later turn of the replica, if this returns None.
+        method, target, body: of the request. A client in the same process can give the decoded body.
+
+    Returns:
+        The outcome, if it is known at once.
+
+    Raises:
+        BadRequestError: the request makes no sense.
+    """
+    path, _, query = target.partition("?")
+    kind, _, name = path.removeprefix("/").partition("/")
+    route = _ROUTES.get(kind, {}).get(method)
+    if route is None:
+        known = _ROUTES.get(kind) or [f"/{one}" for one in (*_ROUTES, "changes")]
+        raise BadRequestError(f"{method} {path}: there is no such request, only {', '.join(known)}", NOT_ALLOWED)
+    if query and method != "GET":
+        raise BadRequestError(f"{method} takes its fields in the body, and not after a question mark")
+    if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
+        raise BadRequestError(f"POST /{kind} takes no name")
+    fields = _query(query) if method == "GET" else _object(body) if isinstance(body, bytes) else body
+    check_fields(fields, route.fields)
+    try:
+        return route.carry_out(replica, client, _unquoted(name), fields)
+    except UnicodeDecodeError:
+        raise BadRequestError("the path is no UTF-8") from None
+
+
+@lru_cache(maxsize=256)
+def _unquoted(name: str) -> str:
+    return unquote(name, errors="strict")
+
+
+def _query(text: str) -> dict[str, str]:
+    try:
+        return dict(parse_qsl(text, keep_blank_values=True, errors="strict")) if text else {}
+    except ValueError as error:
+        raise BadRequestError(f"the query cannot be read: {error}") from None
+
+
+def _object(body: bytes) -> dict[str, Any]:
+    if not body:
+        return {}
+    try:
+        found = json.loads(body)
+        _require_json(found)
+    except (ValueError, RecursionError) as error:
+        raise BadRequestError(f"the body is no JSON: {error}") from None
+    if not isinstance(found, dict):
+        raise BadRequestError("the body is no JSON object")
+    return found
+
+
+def _require_json(value: Any, level: int = 0) -> None:
+    """Check what Python's parser lets pass, and what the parsers of other clients may not read.
+
+    Raises:
+        ValueError: there is a number like NaN or 1e999, half a surrogate pair, or too many levels.
+    """
+    if level > LEVELS_MAX:
+        raise ValueError(f"it has more than {LEVELS_MAX} levels")
+    if isinstance(value, str):
+        value.encode()
+    elif isinstance(value, float) and not isfinite(value):
+        raise ValueError(f"{value} is no number of JSON")
+    elif isinstance(value, (dict, list)):
+        for one in value:
+            _require_json(one, level + 1)
+        for one in value.values() if isinstance(value, dict) else ():
+            _require_json(one, level + 1)
+
+
+def _get_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
+    def query(state: State) -> Outcome:
+        found = state.keys.get(key)
+        at = state.keys.revision
+        if found is None:
+            return outcome(NO_SUCH_KEY, error="no such key", at=at)
+        return Outcome(DONE, f'{{"value": {found.text}, "revision": {found.revision}, "at": {at}}}')
+
+    replica.read(client, query)
+
+
+def _put_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
+    lease = whole(fields.get("lease", 0), "lease")
+    expected = canonical(fields["if"]) if "if" in fields else None
+    replica.write(client, ["set", key, _value(key, fields), lease, expected])
+
+
+def _post_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
+    ttl, wait = microseconds(fields.get("ttl_s"), "ttl_s"), microseconds(fields.get("wait_s", 0), "wait_s", least_s=0)
+    if wait > WAIT_US_MAX:
+        raise BadRequestError(f'"wait_s" is more than {WAIT_US_MAX // 1_000_000}')
+    replica.write(client, ["take", key, _value(key, fields), ttl, wait])
+
+
+def _value(key: str, fields: Mapping[str, Any]) -> str:
+    checked_key(key)
+    if "value" not in fields:
+        raise BadRequestError('"value" is missing')
+    return canonical(fields["value"])
+
+
+def _delete_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
+    replica.write(client, ["delete", key])
+
+
+def _get_revision(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    replica.read(client, lambda state: outcome(DONE, revision=state.keys.revision))
+
+
+def _compact(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    replica.write(client, ["compact", whole(fields.get("revision"), "revision")])
+
+
+def _grant(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    replica.write(client, ["grant", microseconds(fields.get("ttl_s"), "ttl_s")])
+
+
+def _get_lease(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    lease = whole(name, "the lease's id")
+
+    def query(state: State) -> Outcome:
+        found = state.leases.get(lease)
+        if found is None:
+            return outcome(NO_SUCH_KEY, error="the lease has ended")
+        return outcome(DONE, lease=lease, keys=list(found.keys))
+
+    replica.read(client, query)
+
+
+def _renew(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    ttl = microseconds(fields["ttl_s"], "ttl_s") if "ttl_s" in fields else None
+    replica.write(client, ["renew", whole(name, "the lease's id"), ttl])
+
+
+def _revoke(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
+    replica.write(client, ["revoke", whole(name, "the lease's id")])
+
+
+def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> Outcome:
+    raft, difference = replica.raft, replica.difference
+    leader = None if raft.leader is None else raft.members.now.members.get(raft.leader)
+    return outcome(
+        DONE,
+        node=replica.me,
+        role=raft.role.value if raft.members.may_lead else "learner",
+        term=raft.term,
+        leader=raft.leader,
+        leader_address=None if leader is None else leader.address,
+        applied=replica.state.index,
+        differs=None if difference is None else difference._asdict(),
+    )
+
+
+def _digest(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> Outcome:
+    index = whole(fields.get("index", replica.state.index), "index")
+    found = replica.state.digest_at(index)
+    if found is None:
+        return outcome(NO_SUCH_KEY, error="the digest of this index is not kept, or the index was not applied yet")
+    return outcome(DONE, index=index, digest=f"{found:08x}")
+
+
+_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
+    "keys": {
+        "GET": Route(_get_key),
+        "PUT": Route(_put_key, "value if lease"),
+        "POST": Route(_post_key, "value ttl_s wait_s"),
+        "DELETE": Route(_delete_key),
+    },
+    "revision": {"GET": Route(_get_revision)},
+    "compaction": {"PUT": Route(_compact, "revision")},
+    "leases": {
+        "POST": Route(_grant, "ttl_s"),
+        "GET": Route(_get_lease),
+        "PUT": Route(_renew, "ttl_s"),
+        "DELETE": Route(_revoke),
+    },
+    "status": {"GET": Route(_status)},
+    "digest": {"GET": Route(_digest, "index")},
+    **TASK_ROUTES,
+    **TRANSACTION_ROUTES,
+    **MEMBER_ROUTES,
+}
+
+
+def watch_fields(target: str) -> tuple[str, int | None] | None:
+    """Return the prefix and the first revision of a watch; None if this is another request.
+
+    Raises:
+        BadRequestError: its fields make no sense.
+    """
+    path, _, query = target.partition("?")
+    if path != "/changes":
+        return None
+    given = _query(query)
+    check_fields(given, "prefix from")
+    return given.get("prefix", ""), whole(given["from"], "from") if "from" in given else None

@@ -1,0 +1,206 @@
+"""The node's file: votes and entries, one after the other. recovery.py describes it."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kingslayer.coordinator.node.records import ENTRY, FILE, FLUSHED, SNAPSHOT, VOTE, encode
+from kingslayer.coordinator.node.recovery import (
+    BLOCK,
+    FLUSHED_AT,
+    RECORDS_AT,
+    DamagedError,
+    Recovered,
+    identity,
+    recover,
+)
+from kingslayer.coordinator.raft.contract import Vote
+from kingslayer.coordinator.raft.messages import Entry, Snapshot
+
+FORMAT: Final = 1
+SPACE_BYTES: Final = 8 << 20
+"""The file grows by so much at once: a flush is slower if it also has to store a new length."""
+
+
+class Write(NamedTuple):
+    """What is to be written; see raft.contract.Effects."""
+
+    vote: Vote | None
+    entries: Sequence[Entry]
+    snapshot: Snapshot | None = None
+
+
+class WrongFileError(Exception):
+    """The file belongs to another node, another cluster or another version."""
+
+
+class Disk:
+    """The file of one node.
+
+    Args:
+        folder: where it is; it is created. No other process can use it meanwhile.
+        cluster: the name of the cluster.
+        node: the node's number.
+
+    Attributes:
+        recovered: what was in the file.
+
+    Raises:
+        OSError: the file cannot be used.
+        DamagedError: it is damaged.
+        WrongFileError: it is somebody else's.
+    """
+
+    def __init__(self, folder: Path, cluster: str, node: int) -> None:
+        self._folder = _own(folder)
+        self.path = folder / "log"
+        self._whose = encode(FILE, FORMAT, node, cluster.encode())
+        if not self.path.exists():
+            self._create(b"")
+        self._file = os.open(self.path, os.O_RDWR)
+        buffer = self.path.read_bytes()
+        self._require_own(buffer, cluster, node)
+        self.recovered = found = recover(buffer)
+        self.check(found)
+        if found.torn:
+            os.ftruncate(self._file, found.end)  # or it might come back behind new records
+            os.fsync(self._file)
+        self._space = os.fstat(self._file).st_size
+        # After a failed flush, the memory may have what the disk lacks. So it is written again.
+        self._end = min(found.flushed, found.end)
+        self._append(buffer[self._end : found.end])
+
+    @staticmethod
+    def check(found: Recovered) -> None:
+        """Require that all that was flushed is still there.
+
+        Raises:
+            DamagedError: it is not.
+        """
+        if found.end < found.flushed:
+            raise DamagedError(f"the record at byte {found.end} cannot be read, and was on the disk")
+
+    def write(self, batch: Sequence[Write]) -> None:
+        """Write votes, entries and snapshots, and return when they are on the disk.
+
+        Raises:
+            OSError: they may not be. The node must end: what it believes to have stored may be wrong from now on.
+        """
+        for last in reversed(range(len(batch))):
+            if batch[last].snapshot is not None:
+                self._begin_anew(batch[last])
+                batch = batch[last + 1 :]
+                break
+        if batch:
+            self._append(_records(batch, self._end))
+
+    def _begin_anew(self, write: Write) -> None:
+        """Put a new file in the place of the old one, with a snapshot and what follows it."""
+        records = _records([write], RECORDS_AT)
+        try:
+            self._create(records)
+            os.close(self._file)
+            self._file = os.open(self.path, os.O_RDWR)
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(self.path)) from None
+        self._end = self._space = RECORDS_AT + len(records)
+
+    def _append(self, data: bytes | bytearray) -> None:
+        end = self._end + len(data)
+        try:
+            if end > self._space:
+                self._space = end + SPACE_BYTES
+                os.posix_fallocate(self._file, self._end, self._space - self._end)
+            self._put(data, self._end)
+            self.flush(self._file)
+            self._put(encode(FLUSHED, end, 0, place=FLUSHED_AT), FLUSHED_AT)
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(self.path)) from None
+        self._end = end
+
+    @staticmethod
+    def flush(file: int) -> None:
+        """Return when everything that was written is on the disk."""
+        os.fdatasync(file)
+
+    def _put(self, data: bytes | bytearray, offset: int) -> None:
+        written = os.pwrite(self._file, data, offset)
+        while written < len(data):
+            written += os.pwrite(self._file, memoryview(data)[written:], offset + written)
+
+    def _create(self, records: bytes | bytearray) -> None:
+        """Create the file in one step, so that it exists as a whole or not at all."""
+        new = self.path.with_suffix(".new")
+        with new.open("wb") as file:
+            file.write(self._whose.ljust(BLOCK, b"\0"))
+            file.write(encode(FLUSHED, RECORDS_AT + len(records), 0, place=FLUSHED_AT).ljust(BLOCK, b"\0"))
+            file.write(records)
+            file.flush()
+            os.fsync(file.fileno())
+        new.rename(self.path)
+        os.fsync(self._folder)
+
+    def _require_own(self, buffer: bytes, cluster: str, node: int) -> None:
+        version, owner, name = identity(buffer)
+        if (version, owner, name) != (FORMAT, node, cluster.encode()):
+            raise WrongFileError(
+                f"{self.path} belongs to node {owner} of the cluster {name.decode(errors='replace')!r}, in format "
+                f"{version}; this is node {node} of {cluster!r}, which reads format {FORMAT}"
+            )
+
+
+def owner(folder: Path) -> int | None:
+    """Return the number of the node whose file is in a folder; None if there is no file.
+
+    Raises:
+        OSError: it cannot be read.
+        DamagedError: it is damaged.
+    """
+    path = folder / "log"
+    if not path.exists():
+        return None
+    with path.open("rb") as file:
+        _, node, _ = identity(file.read(BLOCK))
+    return node
+
+
+def _records(batch: Sequence[Write], place: int) -> bytearray:
+    """Return what is to be written at this place of the file."""
+    data = bytearray()
+    for vote, entries, snapshot in batch:
+        if snapshot is not None:
+            data += encode(SNAPSHOT, *snapshot, place=place + len(data))
+        if vote is not None:
+            data += encode(VOTE, vote.term, vote.voted_for or 0, place=place + len(data))
+        for entry in entries:
+            data += encode(ENTRY, *entry, place=place + len(data))
+    return data
+
+
+def _own(folder: Path) -> int:
+    """Create a folder where it is missing, and return it open and locked. The lock ends with this process."""
+    for missing in reversed([place for place in (folder, *folder.parents) if not place.exists()]):
+        missing.mkdir(exist_ok=True)
+        _flush_names(missing.parent)
+    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        os.close(opened)
+        raise OSError(error.errno, "another process uses this folder", str(folder)) from None
+    return opened
+
+
+def _flush_names(folder: Path) -> None:
+    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(opened)
+    finally:
+        os.close(opened)
+
+
+__all__ = ["DamagedError", "Disk", "Write", "WrongFileError", "owner"]

@@ -1,0 +1,65 @@
+"""The requests about the members of the cluster.
+
+| request | body | does |
+|---|---|---|
+| `GET /members` | | returns the members, linearizably |
+| `POST /members` | `{"address": …, "votes": …}` | adds one, which votes when it has caught up, or never |
+| `DELETE /members/ID` | | removes one |
+| `GET /health` | | what this node knows of the members: when it heard of them, and their load |
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Hashable, Mapping
+from typing import Final
+
+from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.node.replica import Replica
+from kingslayer.coordinator.node.requests import BadRequestError, Fields, Route, text, whole
+from kingslayer.coordinator.raft.members import JOINING, LEARNER
+
+
+def _members(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    def query(state: State) -> Outcome:
+        members = state.members.now.members
+        return outcome(DONE, members=[{"id": number, **member._asdict()} for number, member in members.items()])
+
+    replica.read(client, query)
+
+
+def _add(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    address = _address(text(fields.get("address"), "address"))
+    votes = fields.get("votes", True)
+    if type(votes) is not bool:
+        raise BadRequestError('"votes" is neither true nor false')
+    replica.write(client, ["member", "add", address, JOINING if votes else LEARNER])
+
+
+def _address(given: str) -> str:
+    """Return IP:PORT in its usual form, so that no two members get one address."""
+    ip, _, port = given.rpartition(":")
+    try:
+        ip = str(ipaddress.ip_address(ip))
+    except ValueError:
+        raise BadRequestError('"address" is no IP:PORT') from None
+    if "%" in ip:
+        raise BadRequestError('"address" has a zone, which means nothing to other machines')
+    if not 0 < whole(port, "address") < 1 << 16:
+        raise BadRequestError('"address" has no port from 1 to 65535')
+    return f"{ip}:{int(port)}"
+
+
+def _remove(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    replica.write(client, ["member", "remove", whole(name, "the member's id")])
+
+
+def _health(replica: Replica, client: Hashable, name: str, fields: Fields) -> Outcome:
+    return outcome(DONE, members=replica.health.of(replica.state.members.now))
+
+
+MEMBER_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
+    "members": {"GET": Route(_members), "POST": Route(_add, "address votes"), "DELETE": Route(_remove)},
+    "health": {"GET": Route(_health)},
+}

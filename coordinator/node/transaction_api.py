@@ -1,0 +1,74 @@
+"""The requests for transactions.
+
+| request | body | does |
+|---|---|---|
+| `POST /transactions` | `{"parts": [["r", KEY, null], ["w", KEY, …], ["append", KEY, …]]}` | reads and writes several keys at one moment, or does nothing |
+| `POST /commits` | `{"parts": [["if", KEY, REVISION], ["put", KEY, …, LEASE], ["range", FIRST, END], ["delete", FIRST, END]]}` | changes keys and reads ranges of keys at one revision, or does nothing |
+
+The first answer has a value for each part: what was read, written or appended. The second one has the revision, and for
+each `range` and `delete` the keys that it saw, each as `[KEY, …, REVISION]`.
+"""  # noqa: E501 (a table)
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping
+from typing import Any, Final
+
+from kingslayer.coordinator.node.replica import Replica
+from kingslayer.coordinator.node.requests import (
+    BadRequestError,
+    Fields,
+    Route,
+    canonical,
+    checked_key,
+    text,
+    whole,
+)
+
+PARTS_MAX: Final = 100
+
+
+def _transact(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    replica.write(client, ["transact", _parts(fields, _READS_AND_WRITES)])
+
+
+def _commit(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    replica.write(client, ["commit", _parts(fields, _CHANGES_AND_RANGES)])
+
+
+def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]) -> list[list[Any]]:
+    """Return the checked parts of a request.
+
+    Args:
+        fields: of the request.
+        kinds: by the name of a part, what checks each value after its key.
+    """
+    parts = fields.get("parts")
+    if type(parts) is not list or not 0 < len(parts) <= PARTS_MAX:
+        raise BadRequestError(f'"parts" is no list of 1 to {PARTS_MAX} parts')
+    checked = []
+    for part in parts:
+        checks = kinds.get(part[0]) if type(part) is list and part and type(part[0]) is str else None
+        if checks is None or len(part) != 2 + len(checks):
+            raise BadRequestError(f"{canonical(part)[:100]} is no part of such a request")
+        checked.append(
+            [part[0], checked_key(part[1]), *(check(at) for check, at in zip(checks, part[2:], strict=True))]
+        )
+    return checked
+
+
+def _end(value: Any) -> str:
+    return text(value, "the end")
+
+
+_READS_AND_WRITES: Final = {"r": (canonical,), "w": (canonical,), "append": (canonical,)}
+_CHANGES_AND_RANGES: Final = {
+    "if": (lambda value: whole(value, "the revision"),),
+    "put": (canonical, lambda value: whole(value, "the lease")),
+    "range": (_end,),
+    "delete": (_end,),
+}
+TRANSACTION_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
+    "transactions": {"POST": Route(_transact, "parts")},
+    "commits": {"POST": Route(_commit, "parts")},
+}

@@ -1,0 +1,58 @@
+"""Watches: streams of changes, as lines of JSON."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Final
+
+from kingslayer.coordinator.machine.keys import Change
+from kingslayer.coordinator.machine.outcome import DONE, DROPPED, Outcome, outcome
+from kingslayer.coordinator.machine.state import State
+
+PART_CHARACTERS: Final = 1 << 20
+"""A client gets so much at once, and more when it has read that."""
+
+
+class Watch:
+    """One client's watch on this node.
+
+    Args:
+        prefix: of the keys.
+        start: the first revision to tell; None: the one after the newest.
+
+    Attributes:
+        next: the first revision that was not told yet.
+    """
+
+    def __init__(self, prefix: str, start: int | None) -> None:
+        self._prefix = prefix
+        self._start = start
+        self.next = 0
+
+    def begin(self, state: State) -> Outcome:
+        """Return a line that names the first revision that will be told."""
+        start, kept = self.first(state), state.keys.first
+        if start < kept:
+            return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept)
+        self.next = start
+        return Outcome(DONE, f'{{"from": {start}}}\n')
+
+    def first(self, state: State) -> int:
+        """Return the first revision to tell."""
+        return state.keys.revision + 1 if self._start is None else self._start
+
+    def tell(self, changes: Iterable[Change]) -> str:
+        """Return the lines for those of the changes that were not told yet, but only for some if they are long.
+
+        The changes of one revision stay together. If there are no more, it returns "".
+        """
+        lines, size, first = list[str](), 0, self.next
+        for revision, key, text in changes:
+            if revision >= first and (size < PART_CHARACTERS or revision < self.next):
+                self.next = revision + 1
+                if key.startswith(self._prefix):
+                    what = '"removed": true' if text is None else f'"value": {text}'
+                    lines.append(f'{{"revision": {revision}, "key": {json.dumps(key)}, {what}}}\n')
+                    size += len(lines[-1])
+        return "".join(lines)

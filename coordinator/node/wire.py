@@ -1,0 +1,135 @@
+"""Messages between nodes as bytes: a length, the kind, the numbers of its fields, and its data if it has any."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, final
+
+from kingslayer.coordinator.node.messages import (
+    Farewell,
+    Forward,
+    Greeting,
+    ReadReply,
+    ReadRequest,
+    Refusal,
+    RequestMessage,
+)
+from kingslayer.coordinator.node.records import ENTRY, decode, encode
+from kingslayer.coordinator.raft.messages import (
+    Append,
+    AppendReply,
+    Entry,
+    Install,
+    Message,
+    TakeOver,
+    VoteReply,
+    VoteRequest,
+)
+
+PeerMessage = Message | RequestMessage
+
+
+@final
+class Piece(NamedTuple):
+    """A part of a snapshot. The last part comes in the Install that follows on the same connection."""
+
+    data: bytes
+
+
+PIECE_BYTES: Final = 1 << 16
+FRAME_BYTES_MAX: Final = 1 << 30
+"""What is longer is no message. One entry holds all requests that came during a flush, so it can be long."""
+ENTRIES_BYTES_MAX: Final = 8 << 20
+"""An Append has as many of its entries as fit into this, and one at least. The leader notices, and sends the others."""
+
+_HEAD: Final = struct.Struct("<IB")
+"""The number of bytes after the length, and the kind."""
+_LENGTH_BYTES: Final = 4
+_KINDS: Final[tuple[type[PeerMessage | Piece], ...]] = (
+    VoteRequest, VoteReply, Append, AppendReply, Install, TakeOver, Forward, Refusal, ReadRequest, ReadReply,
+    Greeting, Farewell, Piece,
+)  # fmt: skip
+_WITH_DATA: Final = (Append, Forward, Install, Piece)
+_FIELDS: Final = {kind: f"{len(kind._fields) - (kind in _WITH_DATA)}Q" for kind in _KINDS}
+_READERS: Final = [(kind, struct.Struct(f"<{_HEAD.size}x{_FIELDS[kind]}"), kind in _WITH_DATA) for kind in _KINDS]
+_WRITERS: Final = {
+    kind: (struct.Struct(_HEAD.format + _FIELDS[kind]).pack, numbers.size - _LENGTH_BYTES, number, has_data)
+    for number, (kind, numbers, has_data) in enumerate(_READERS)
+}
+
+
+class MalformedError(Exception):
+    """These bytes are no message."""
+
+
+def frame(message: PeerMessage | Piece) -> bytes:
+    """Return a message with its length before it."""
+    pack, size, kind, has_data = _WRITERS[type(message)]
+    if not has_data:
+        return pack(size, kind, *message)
+    last: Any = message[-1]
+    data: bytes = (_encoded(last) if last else b"") if type(message) is Append else last
+    return pack(size + len(data), kind, *message[:-1]) + data
+
+
+def pieces(snapshot: Install) -> Iterator[bytes]:
+    """Yield the frames of a snapshot, each with at most PIECE_BYTES of it (§5.1)."""
+    *starts, last = range(0, len(snapshot.data) or 1, PIECE_BYTES)
+    for start in starts:
+        yield frame(Piece(snapshot.data[start : start + PIECE_BYTES]))
+    yield frame(snapshot._replace(data=snapshot.data[last:]))
+
+
+def take_message(received: bytearray) -> PeerMessage | Piece | None:
+    """Take the first frame from these bytes, and return its message; None if it is not complete yet.
+
+    Raises:
+        MalformedError: it is no message.
+    """
+    if len(received) < _HEAD.size:
+        return None
+    number: int
+    length, number = _HEAD.unpack_from(received)
+    end = _LENGTH_BYTES + length
+    if length > FRAME_BYTES_MAX or number >= len(_READERS) or end < _READERS[number][1].size:
+        raise MalformedError("it sent something that is no message")
+    if len(received) < end:
+        return None
+    kind, numbers, has_data = _READERS[number]
+    fields = numbers.unpack_from(received)
+    if kind is Append:
+        fields += (_entries(bytes(received[numbers.size : end]), first=fields[2] + 1) if end > numbers.size else (),)
+    elif has_data:
+        fields += (bytes(received[numbers.size : end]),)
+    del received[:end]  # a bytearray moves no data for this
+    return tuple.__new__(kind, fields)  # twice as fast as kind(*fields)
+
+
+def _encoded(entries: Sequence[Entry]) -> bytes:
+    if len(entries) == 1:
+        return _record(entries[0])
+    records, size = [], 0
+    for entry in entries:
+        records.append(record := _record(entry))
+        if (size := size + len(record)) > ENTRIES_BYTES_MAX:
+            break
+    return b"".join(records)
+
+
+@lru_cache(maxsize=1)  # a leader sends its newest entry to each follower
+def _record(entry: Entry) -> bytes:
+    return encode(ENTRY, *entry)
+
+
+def _entries(data: bytes, first: int) -> tuple[Entry, ...]:
+    """Return the entries in these records. Their indexes must count up from `first`."""
+    entries: list[Entry] = []
+    offset = 0
+    while offset < len(data):
+        kind, term, index, text, offset = decode(data, offset)
+        if kind != ENTRY or index != first + len(entries):
+            raise MalformedError("it sent a damaged entry")
+        entries.append(Entry(term, index, text))
+    return tuple(entries)

@@ -1,0 +1,1 @@
+"""Many runs: the pool that does them, and the commands that choose them."""

@@ -1,0 +1,202 @@
+"""Campaigns: many runs, some at the same time, and one table with the results of each combination."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Generator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from pathlib import Path
+from statistics import median_low
+from typing import Any, Final
+from urllib.parse import quote
+
+import msgspec
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from kingslayer import workloads
+from kingslayer.config import RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.harness.batch.children import Children, Outcome, combination
+from kingslayer.harness.cluster import session
+from kingslayer.harness.cluster.registry import find_system, split_system
+from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.printable import visible
+from kingslayer.reports.grid import Entry, grids
+from kingslayer.reports.pages import page
+from kingslayer.verdict import WORST_FIRST
+
+
+class Row(msgspec.Struct, frozen=True, kw_only=True):
+    """The results of one combination.
+
+    Attributes:
+        system: with its version, if one was given.
+        nemesis: the families of faults, joined by commas, or "none".
+        runs: number of runs.
+        verdicts: number of runs with each verdict, the worst verdict first.
+        ok: median number of successful operations in a run.
+        faults: number of injected faults in all runs.
+        anomalies: number of anomalies of each kind.
+        replay: the command that repeats the first run that was not valid.
+    """
+
+    system: str
+    workload: str
+    nemesis: str
+    runs: int
+    verdicts: dict[str, int]
+    ok: int
+    faults: int
+    anomalies: dict[str, int]
+    replay: str = ""
+
+
+def plan(
+    systems: Sequence[str], chosen: Sequence[str], nemeses: Sequence[tuple[str, ...]], seeds: int, base: RunConfig
+) -> list[RunConfig]:
+    """Return the configurations of all runs of a campaign.
+
+    Args:
+        systems: as on the command line, such as "etcd:3.5.1".
+        chosen: names of workloads. None means every workload that the system supports.
+        nemeses: the families of faults of each combination.
+        seeds: number of runs of each combination. The first has the seed `base.seed`, the next one more.
+        base: all other settings.
+
+    Raises:
+        UsageError: a name is unknown.
+    """
+    for workload in chosen:
+        workloads.find(workload)
+    configs = []
+    for text in systems:
+        name, version = split_system(text)
+        names = chosen or session.workloads_for_bug(find_system(name)(version, {}), base.options.get("bug"))
+        for workload, nemesis, number in itertools.product(names, nemeses, range(seeds)):
+            given = {"system": name, "version": version, "workload": workload, "nemesis": nemesis}
+            configs.append(msgspec.structs.replace(base, seed=base.seed + number, **given))
+    return configs
+
+
+def check(configs: Sequence[RunConfig]) -> None:
+    """Check that each combination is possible, before the first run starts.
+
+    Raises:
+        UsageError: one is not.
+        ClusterError: no backend works.
+    """
+    for config in (each for each in configs if each.seed == configs[0].seed):
+        try:
+            session.check_run(config)
+        except UsageError as error:
+            what = f"no run was started, because {' '.join(combination(config))} is not possible: {error.message}"
+            raise UsageError(what, error.hint) from error
+
+
+def execute(configs: Sequence[RunConfig], store: Path, jobs: int = 1) -> Generator[Outcome]:
+    """Do the runs, `jobs` at a time, and yield their results in order.
+
+    After an interrupt, or when the caller wants no more results, no further run starts, and the others end early.
+
+    Args:
+        configs: of the runs.
+        store: the folder that keeps the runs.
+        jobs: number of runs at the same time.
+
+    Raises:
+        UsageError: a run is not possible as configured.
+    """
+    children = Children()
+    with children.stopping(), ThreadPoolExecutor(jobs) as pool:
+        try:
+            yield from filter(None, pool.map(lambda config: children.run(config, store), configs))
+        finally:
+            children.stop()
+
+
+def by_row(outcomes: Sequence[Outcome]) -> dict[tuple[str, str, str], list[Outcome]]:
+    """Return the outcomes by their combinations, in the order of the runs."""
+    groups: dict[tuple[str, str, str], list[Outcome]] = {}
+    for outcome in outcomes:
+        groups.setdefault(outcome.combination, []).append(outcome)
+    return groups
+
+
+def rows(outcomes: Sequence[Outcome]) -> list[Row]:
+    """Return one row for each combination, in the order of the runs."""
+    return [_row(*names, group) for names, group in by_row(outcomes).items()]
+
+
+def _row(system: str, workload: str, nemesis: str, group: Sequence[Outcome]) -> Row:
+    summaries = [outcome.summary for outcome in group]
+    return Row(
+        system=system,
+        workload=workload,
+        nemesis=nemesis,
+        runs=len(group),
+        verdicts=_counts([summary.verdict for summary in summaries], WORST_FIRST.index),
+        ok=median_low(summary.ops.ok for summary in summaries),
+        faults=sum(len(summary.faults) for summary in summaries),
+        anomalies=_counts([anomaly.kind for summary in summaries for anomaly in summary.anomalies], str),
+        replay=next((each.config.command() for each in group if each.summary.verdict != "valid"), ""),
+    )
+
+
+def _counts(names: Sequence[str], key: Callable[[str], Any]) -> dict[str, int]:
+    return {name: names.count(name) for name in sorted(set(names), key=key)}
+
+
+def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
+    """Write a page with the grid of a campaign into its store, and return the path. It links to the reports.
+
+    Raises:
+        ClusterError: it cannot be written.
+    """
+    entries = []
+    for outcome in outcomes:
+        verdict, folder = outcome.summary.verdict, outcome.summary.store
+        link = report_link(folder) if folder else ""
+        entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
+    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    return RunFolder(store).write(f"{name}.html", page("campaign.html", grids=grids(entries)))
+
+
+def report_link(folder: str) -> str:
+    """Return the link from a page in the store to the report in the folder of a run."""
+    return quote("/".join([*Path(folder).parts[-2:], REPORT]))
+
+
+def worst(outcomes: Sequence[Outcome]) -> int:
+    """Return the exit code of the worst verdict."""
+    return min((each.summary for each in outcomes), key=lambda each: WORST_FIRST.index(each.verdict)).exit_code
+
+
+_COLOURS: Final = {"valid": "green", "invalid": "red"}
+_WIDTH: Final = 160
+"""Width of a table that is written to a file, in columns. It is wide enough for every cell."""
+
+
+def show(found: Sequence[Row]) -> None:
+    """Print the table, and below it a command for each combination that was not valid."""
+    table = Table("system", "workload", "nemesis", "verdicts", "anomalies", box=None)
+    table.add_column("ok ops", justify="right")
+    table.add_column("faults", justify="right")
+    for row in found:
+        verdict = Text(_listed(row.verdicts), _COLOURS.get(next(iter(row.verdicts)), "yellow"))
+        anomalies = Text(visible(_listed(row.anomalies)) or "—")
+        cells = (Text(visible(name)) for name in (row.system, row.workload, row.nemesis))
+        table.add_row(*cells, verdict, anomalies, f"{row.ok:,}", str(row.faults))
+    console = Console()
+    if not console.is_terminal:
+        console.width = _WIDTH
+    console.print(table)
+    for row in found:
+        if row.replay:
+            console.print(visible(row.replay), markup=False, highlight=False, soft_wrap=True)
+
+
+def _listed(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{name} ({count})" if count > 1 else name for name, count in counts.items())

@@ -1,0 +1,101 @@
+"""The results of a night as files: JSON, HTML, JUnit XML, and a short text for a chat message."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+from xml.etree.ElementTree import Element, SubElement, indent, tostring
+
+from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.children import Outcome
+from kingslayer.harness.batch.night.results import Results, is_judged, keys_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.printable import visible
+from kingslayer.reports.grid import Entry, grids
+from kingslayer.reports.pages import page
+from kingslayer.reports.words import amount
+
+JSON: Final = "results.json"
+HTML: Final = "results.html"
+CHAT_ITEMS_MAX: Final = 5
+
+
+def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
+    """Write all formats into the folder of a night.
+
+    Raises:
+        ClusterError: that is not possible.
+    """
+    files = RunFolder(folder)
+    files.write_json(JSON, results)
+    files.write("summary.txt", text(results, CHAT_ITEMS_MAX))
+    files.write("junit.xml", junit(results, outcomes))
+    files.write(HTML, html(results, outcomes))
+
+
+def headline(results: Results) -> str:
+    """Return the result in one line."""
+    verdicts = ", ".join(f"{count:,} {name}" for name, count in results.verdicts.items()) or "none"
+    new = amount(len(results.new), "new finding") if results.new else "No new finding"
+    unfinished = "" if results.is_finished else " The night is not finished."
+    return f"{new}, {len(results.known)} known. Runs in {results.minutes:g} min: {verdicts}.{unfinished}"
+
+
+def text(results: Results, items_max: int | None = None) -> str:
+    """Return the headline, and up to `items_max` lines of each sort."""
+    sorts = {
+        "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
+        "too few runs could be judged": results.untested,
+        "known, but absent": [f"{each.title}, in {amount(each.runs, 'run')}" for each in results.absent],
+        "known": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}" for each in results.known],
+    }
+    lines = [headline(results)]
+    for name, items in sorts.items():
+        lines += [f"{name}: {item}" for item in items[:items_max]]
+        if more := len(items) - len(items[:items_max]):
+            lines.append(f"{name}: {more} more")
+    return visible("\n".join(lines)) + "\n"
+
+
+def _state(results: Results, outcome: Outcome) -> str:
+    """Return the verdict of a run, with "new" or "known" in place of "invalid"."""
+    if not (keys := keys_of(outcome)):
+        return outcome.summary.verdict
+    return "new" if any(each.key in keys for each in results.new) else "known"
+
+
+def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
+    """Return one test case for each row. It fails for new findings, and is skipped for known ones."""
+    suite = Element("testsuite", name="kingslayer")
+    groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
+    for row, group in (dict.fromkeys(results.untested, ()) | groups).items():
+        system, _, name = visible(row).partition(" ")
+        seconds = sum(each.seconds for each in group)
+        case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
+        first = {_state(results, each): each for each in reversed(group)}
+        if "new" not in first and row in results.untested:
+            why = next((each.line() for each in group if not is_judged(each)), "the night ended before its turn")
+            SubElement(case, "error", message=visible(why))
+        elif shown := first.get("new") or first.get("known"):
+            result = SubElement(case, "failure" if "new" in first else "skipped", message=visible(shown.line()))
+            result.text = visible(f"{shown.config.command()}\n{shown.summary.store}")
+    for name, path in {"tests": "*", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}.items():
+        suite.set(name, str(len(suite.findall(path))))
+    indent(suite)
+    return tostring(suite, encoding="unicode") + "\n"
+
+
+def html(results: Results, outcomes: Sequence[Outcome]) -> str:
+    """Return a page with the findings and the grid. It links to the reports in the store."""
+
+    def link(store: str | None) -> str:
+        return f"../{campaign.report_link(store)}" if store else ""
+
+    entries = []
+    for row, group in sorted(campaign.by_row(outcomes).items()):
+        states = [_state(results, each) for each in group]
+        for state in sorted(set(states)):
+            colour, first = {"new": "invalid"}.get(state, state), group[states.index(state)]
+            entries.append(Entry(*row, colour, f"{states.count(state)} {state}", link(first.summary.store)))
+    return page("night.html", grids=grids(entries), results=results, headline=headline(results), link=link)

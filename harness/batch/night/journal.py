@@ -1,0 +1,101 @@
+"""The folder of a night, store/night-<time>/. Each run that is done gets into it at once, so a night can resume."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import msgspec
+
+from kingslayer.errors import ClusterError, HistoryError, UsageError
+from kingslayer.harness.batch.children import Outcome
+from kingslayer.harness.batch.night.plan import Night
+from kingslayer.harness.run.store import RunFolder
+
+LATEST: Final = "latest-night"
+UNFINISHED: Final = "unfinished.json"
+"""This file exists until the night has come to its end."""
+RUNS: Final = "runs.jsonl"
+
+
+class _Start(msgspec.Struct):
+    night: Night
+    seed: int
+
+
+class _Line(msgspec.Struct):
+    elapsed_s: float
+    outcome: Outcome
+
+
+class Journal:
+    """What a night has done so far.
+
+    Attributes:
+        folder: of the night.
+        seed: its first one.
+        outcomes: of the runs, in the order of their ends.
+        elapsed_s: how much of the night had passed at the last of them.
+    """
+
+    def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
+        self.folder, self.seed, self._file = folder, seed, file
+        file.seek(0)
+        data = file.read()
+        whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
+        try:
+            lines = msgspec.json.Decoder(_Line).decode_lines(whole)
+        except msgspec.DecodeError as error:
+            raise HistoryError(f"{folder / RUNS}: {error}", f"remove {folder / UNFINISHED} to begin anew") from None
+        file.truncate(len(whole))
+        self.outcomes = [line.outcome for line in lines]
+        self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
+
+    def add(self, outcome: Outcome, elapsed_s: float) -> None:
+        """Add a run, and flush it to the disk."""
+        self.outcomes.append(outcome)
+        self.elapsed_s = elapsed_s
+        self._file.write(msgspec.json.encode(_Line(elapsed_s, outcome)) + b"\n")
+        self._file.flush()
+        os.fsync(self._file)
+
+    def finish(self) -> None:
+        """End the night. The next command begins a new one."""
+        (self.folder / UNFINISHED).unlink(missing_ok=True)
+
+
+@contextmanager
+def open_journal(store: Path, night: Night, seed: int) -> Iterator[Journal]:
+    """Open the unfinished night with the same content, or else begin a new one with this seed.
+
+    Raises:
+        UsageError: another command works on this night.
+        HistoryError: its journal is damaged.
+        ClusterError: the store cannot be written.
+    """
+    folder, seed = _unfinished(store, night) or (store / f"night-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3], seed)
+    RunFolder(folder).write_json(UNFINISHED, _Start(night, seed))
+    try:
+        with (folder / RUNS).open("a+b") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise UsageError(f"another command works on {folder}", "wait, or choose another --store") from None
+            (store / LATEST).unlink(missing_ok=True)
+            (store / LATEST).symlink_to(folder.name)
+            yield Journal(folder, seed, file)
+    except OSError as error:
+        raise ClusterError(f"the night in {folder} cannot go on: {error}", "the same command resumes it") from error
+
+
+def _unfinished(store: Path, night: Night) -> tuple[Path, int] | None:
+    for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
+        with suppress(OSError, msgspec.DecodeError):
+            if (start := msgspec.json.decode(path.read_bytes(), type=_Start)).night == night:
+                return path.parent, start.seed
+    return None

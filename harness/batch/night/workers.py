@@ -1,0 +1,172 @@
+"""Where the runs of a night are done: on this machine, or on the workers of a dask scheduler."""
+
+from __future__ import annotations
+
+import logging
+import tempfile
+import time
+import zlib
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.config import RunConfig
+from kingslayer.errors import ClusterError, UsageError, describe
+from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.run import store as files
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.nemesis.schedule.language import SUFFIX
+from kingslayer.verdict import Summary
+
+CONNECT_S: Final = 10.0
+NO_WORKER_S: Final = 300.0
+"""How long a night waits while the scheduler has no worker."""
+_RESUME: Final = "the runs so far are stored; the same command resumes the night"
+
+
+class Workers(Protocol):
+    """They do whole runs. Each method raises ClusterError if they cannot be reached.
+
+    Attributes:
+        stop_at_signal: their runs end within seconds after Ctrl-C, so the night can wait for them.
+    """
+
+    stop_at_signal: bool
+
+    def slots(self) -> int:
+        """Return how many runs they can do at a time now."""
+
+    def start(self, config: RunConfig) -> Any:
+        """Start a run, and return a future with the method `done`."""
+
+    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
+        """Return the outcome of a run that is done, whose files are in the store then; None if it never began."""
+
+    def close(self) -> None:
+        """Give up the runs that are not done."""
+
+
+class LocalWorkers:
+    """Implements Workers with `jobs` processes on this machine."""
+
+    stop_at_signal = True
+
+    def __init__(self, store: Path, jobs: int, children: Children) -> None:
+        self._store, self._jobs, self._children = store, jobs, children
+        self._threads = ThreadPoolExecutor(jobs)
+
+    def slots(self) -> int:
+        return self._jobs
+
+    def start(self, config: RunConfig) -> Any:
+        return self._threads.submit(self._children.run, config, self._store)
+
+    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
+        try:
+            found: Outcome | None = future.result()
+        except UsageError as error:  # such as a missing client library; the other rows go on
+            return Outcome(config, Summary(verdict="error", error=error.message))
+        return found
+
+    def close(self) -> None:
+        if not self._children.is_stopped:  # a second signal would keep them from healing
+            self._children.stop()
+        self._threads.shutdown()
+
+
+class DaskWorkers:
+    """Implements Workers. Each thread of a worker does one run at a time. Others repeat the runs of one that dies.
+
+    Raises:
+        UsageError: dask is not installed, or the address is malformed.
+        ClusterError: the scheduler does not answer.
+    """
+
+    stop_at_signal = False
+
+    def __init__(self, store: Path, address: str, tell: Callable[[str], None]) -> None:
+        try:
+            from distributed import Client
+            from distributed.comm import get_address_host_port
+        except ImportError:
+            raise UsageError("--scheduler needs dask", "pip install 'kingslayer[dask]'") from None
+        for name in ("distributed", "distributed.client"):
+            logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
+        self._store, self._address, self._tell = store, address, tell
+        self._slots, self._worked_s = -1, time.monotonic()
+        try:
+            get_address_host_port(address)
+            self._client = Client(address, timeout=CONNECT_S, set_as_default=False)
+        except OSError:
+            raise ClusterError(f"no scheduler answers at {address}", "start one with `dask scheduler`") from None
+        except (ValueError, TypeError) as error:
+            raise UsageError(f"--scheduler {address}: {error}", "write it like tcp://host:8786") from None
+
+    @contextmanager
+    def _asking(self) -> Iterator[None]:
+        try:
+            yield
+        except (Exception, CancelledError) as error:  # dask raises many kinds when its connection ends
+            raise ClusterError(f"the scheduler at {self._address} has gone away", _RESUME) from error
+
+    def slots(self) -> int:
+        with self._asking():
+            slots = sum(self._client.sync(self._client.scheduler.ncores, callback_timeout=3 * CONNECT_S).values())
+        if slots != self._slots:
+            self._slots = slots
+            self._tell(f"runs at a time on the workers: {slots}" if slots else "waiting for a worker")
+        if slots:
+            self._worked_s = time.monotonic()
+        elif time.monotonic() - self._worked_s > NO_WORKER_S:
+            raise ClusterError(f"the scheduler has had no worker for {NO_WORKER_S:g} s", _RESUME)
+        return self._slots
+
+    def start(self, config: RunConfig) -> Any:
+        faults = b"".join(Path(name).read_bytes() for name in config.nemesis if name.endswith(SUFFIX))
+        with self._asking():
+            return self._client.submit(_run_and_pack, msgspec.json.encode(config), faults, pure=False)
+
+    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
+        with self._asking():
+            if (error := future.exception()) is not None:
+                return Outcome(config, Summary(verdict="error", error=f"its worker failed: {describe(error)}"))
+            encoded, packed = future.result(timeout=NO_WORKER_S)
+        outcome = replace(msgspec.json.decode(encoded, type=Outcome), config=config)
+        return _unpack(outcome, packed, self._store) if packed else outcome
+
+    def close(self) -> None:
+        with suppress(Exception):
+            self._client.close(timeout=2)
+
+
+def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes]]:
+    """Do a run on a worker. Return its outcome as JSON, and its compressed files by their names.
+
+    Args:
+        encoded: its configuration as JSON.
+        faults: the content of the file that describes its faults, if there is one.
+    """
+    config = msgspec.json.decode(encoded, type=RunConfig)
+    with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
+        if faults:
+            config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
+        outcome = Children().run(config, Path(place))
+        folder = Path(place, "latest").resolve()
+        found = [path for path in folder.rglob("*") if path.is_file()]
+        packed = {str(path.relative_to(folder)): zlib.compress(path.read_bytes(), 1) for path in found}
+    return msgspec.json.encode(outcome), packed
+
+
+def _unpack(outcome: Outcome, packed: Mapping[str, bytes], store: Path) -> Outcome:
+    """Put the files of a run into the store, and return its outcome with the new place."""
+    folder = RunFolder.create(store, outcome.config.name())
+    for name, data in packed.items():
+        folder.write(name, zlib.decompress(data))
+    summary = replace(outcome.summary, store=str(folder.path))
+    folder.write_json(files.VERDICT, summary)
+    return replace(outcome, summary=summary)

@@ -1,0 +1,151 @@
+"""From the folder of an invalid run to the files of its regression test."""
+
+from __future__ import annotations
+
+import math
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.config import Schedule
+from kingslayer.errors import ClusterError, UsageError
+from kingslayer.harness.batch.children import Children
+from kingslayer.harness.batch.search import VIRTUAL
+from kingslayer.harness.batch.shrink import regression
+from kingslayer.harness.batch.shrink.cases import Case, fault_name
+from kingslayer.harness.batch.shrink.rates import Rate
+from kingslayer.harness.batch.shrink.shrinker import Shrinker
+from kingslayer.harness.cluster import session
+from kingslayer.harness.run.store import SCHEDULE, RunFolder
+from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.verdict import Summary
+
+FINAL_RUNS: Final = 10
+"""The rates in the header come from so many new runs. Those of the search are too high, because they were chosen."""
+CONTROLS_MAX: Final = 2
+"""If at most so many faults are left, the rate without each of them is measured, too."""
+OK_MIN: Final = 50
+"""A candidate keeps so many successful operations. With the fix, a smaller run might have too few for a verdict."""
+SEARCH_SHARE: Final = 0.7
+"""The share of the time for the search. The rest is for these measurements."""
+
+
+class Shrunk(NamedTuple):
+    """The result: sentences with the rates, and the file of the test; None if the anomaly did not come again."""
+
+    rates: Sequence[str]
+    test: Path | None
+
+
+class _Trials:
+    """Does runs, `jobs` at a time, and counts those with one kind of anomaly. It keeps none of their files.
+
+    During the search, runs with fewer than `ok_min` successful operations are misses.
+    """
+
+    def __init__(self, kind: str, jobs: int, ok_min: int) -> None:
+        self.children = Children()
+        self._kind, self._jobs, self._ok_min, self._numbers = kind, jobs, ok_min, count(1)
+
+    def sample(self, case: Case) -> Rate | None:
+        """See Shrinker. A run that cannot be judged counts as a miss."""
+        try:
+            summaries = self._run(case, [next(self._numbers) for _ in range(self._jobs)])
+        except UsageError:
+            return None
+        return Rate(self._rate([each for each in summaries if each.ops.ok >= self._ok_min]).hits, len(summaries))
+
+    def measure(self, case: Case) -> Rate:
+        """Return the rate among the runs that could be judged."""
+        return self._rate([each for each in self._run(case, range(FINAL_RUNS)) if each.verdict in ("valid", "invalid")])
+
+    def _rate(self, summaries: Sequence[Summary]) -> Rate:
+        return Rate(sum(any(one.kind == self._kind for one in each.anomalies) for each in summaries), len(summaries))
+
+    def _run(self, case: Case, numbers: Sequence[int]) -> list[Summary]:
+        """A real cluster keeps its seed. A simulated one would do the same again, so it gets others."""
+        with tempfile.TemporaryDirectory(prefix="kingslayer-") as store, ThreadPoolExecutor(self._jobs) as threads:
+            schedule = RunFolder(Path(store)).write_json(SCHEDULE, Schedule(case.steps))
+            config = replace(case.config, schedule=str(schedule))
+            session.check_run(config)
+            seeds = [config.seed + number * (config.backend == VIRTUAL) for number in numbers]
+            outcomes = [*threads.map(lambda seed: self.children.run(replace(config, seed=seed), Path(store)), seeds)]
+        if self.children.is_stopped:
+            raise Interrupted("stopped before a test was written", "--minutes limits the time")
+        return [each.summary for each in outcomes if each is not None]
+
+
+def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minutes: float, jobs: int) -> Shrunk:
+    """Shrink an invalid run, and write its regression test.
+
+    Args:
+        path: the folder of the run.
+        to: the folder for the test and its schedule. No file there is replaced.
+        tell: receives the progress.
+        kind: of the anomaly that must stay; "" for the run's earliest one.
+        minutes: how long all of it should take.
+        jobs: number of runs at a time.
+
+    Raises:
+        UsageError: it is no invalid run, or cannot be repeated here.
+        HarnessError: it cannot be read, no run can be judged, or a signal came.
+    """
+    case, ok, kind, anomaly_s = _read(path, kind)
+    session.check_run(case.config)
+    RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
+    tell(f"looking for the smallest run with the anomaly {kind!r}, for about {minutes:g} min")
+    trials = _Trials(kind, 1 if case.config.hosts else jobs, min(OK_MIN, ok // 2))
+    end_s = time.monotonic() + 60 * minutes * SEARCH_SHARE
+    shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
+    with trials.children.stopping():
+        case = shrinker.shrink(anomaly_s)
+        tell("measuring the rate with new runs")
+        rate = trials.measure(case)
+        rates = [f"It appeared in {rate} runs with: {case}."]
+        if not rate.runs:
+            raise ClusterError(f"no run with {case} could be judged", "replay the stored run, or try fewer --jobs")
+        if not rate.hits:
+            return Shrunk(rates, None)
+        for step in case.steps if len(case.steps) <= CONTROLS_MAX else ():
+            rates.append(f"It appeared in {trials.measure(case.without([step]))} runs without the {fault_name(step)}.")
+    if not shrinker.is_minimal:
+        rates.append("The time was over before all smaller runs were tried.")
+    repeats = max(rate.repeats, FINAL_RUNS) if case.config.backend == VIRTUAL else rate.repeats
+    name = _free_name(to, regression.name_of(case.config, kind))
+    RunFolder(to).write_json(f"{name}.json", Schedule(case.steps))
+    return Shrunk(rates, RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats)))
+
+
+def _read(path: Path, kind: str) -> tuple[Case, int, str, float]:
+    """Return a stored run, its number of successes, and the kind and second of its earliest such anomaly."""
+    folder = RunFolder(path)
+    record, summary = folder.record(), folder.summary()
+    if record is None or summary is None:
+        raise UsageError(f"{path} is no folder of a finished run", "give one like store/latest")
+    if record.config.replay:
+        raise UsageError("only runs of `kingslayer run` can be shrunk", f"repeat this one: {record.config.replay}")
+    if not summary.anomalies:
+        raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
+    events = folder.history().events
+    found = [
+        (max((events[at].time / 1e9 for at in each.witness if 0 <= at < len(events)), default=math.inf), each.kind)
+        for each in summary.anomalies
+        if kind in ("", each.kind)
+    ]
+    if not found:
+        kinds = ", ".join(sorted({each.kind for each in summary.anomalies}))
+        raise UsageError(f"{path} has no anomaly {kind!r}", f"choose one of {kinds}")
+    anomaly_s, kind = min(found)
+    config = replace(record.config, nemesis=(), schedule="")
+    return Case(config, record.schedule.steps), summary.ops.ok, kind, min(anomaly_s, config.time_limit_s)
+
+
+def _free_name(folder: Path, name: str) -> str:
+    names = (f"{name}_{number}" if number > 1 else name for number in count(1))
+    return next(each for each in names if not any(folder.glob(f"{each}.*")))

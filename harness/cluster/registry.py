@@ -1,0 +1,135 @@
+"""Finds the classes of systems and backends by the names that users type."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.errors import ClusterError, UsageError, describe
+from kingslayer.harness.signals.hooks import hook
+from kingslayer.protocols import Backend, System
+
+BACKENDS: Final[Mapping[str, str]] = {
+    "docker": "kingslayer.clusters.backends.docker:DockerBackend",
+    "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
+    "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
+    "memory": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
+}
+_WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
+"""The backend `memory` of a system whose servers are objects in this process, and which says `has_programs = False`."""
+
+SSH: Final = "ssh"
+"""The backend that needs hosts. It is never chosen without them."""
+
+SystemFactory = Callable[[str, Mapping[str, Any]], System]
+BackendFactory = Callable[..., Backend]
+
+
+def split_system(text: str) -> tuple[str, str]:
+    """Split "etcd:3.5.1" or "my.module:MySystem:2.0" into name and version. The version "" is the default."""
+    name, _, version = text.partition(":")
+    if name in SYSTEMS or not version:
+        return name, version
+    attribute, _, version = version.partition(":")
+    return f"{name}:{attribute}", version
+
+
+def find_system(name: str) -> Any:
+    """Return the class of a system.
+
+    Args:
+        name: one of SYSTEMS, or "module:Class".
+
+    Raises:
+        UsageError: there is no such system.
+    """
+    if name in SYSTEMS:
+        return _load(SYSTEMS[name])
+    if ":" not in name:
+        known = ", ".join(SYSTEMS)
+        raise UsageError(f"unknown system {name!r}", f"choose one of {known}, or give module:Class of your own")
+    if str(Path.cwd()) not in sys.path:
+        sys.path.insert(0, str(Path.cwd()))  # for modules in the user's folder
+    try:
+        return _load(name)
+    except (Exception, SystemExit) as error:  # the user's module may raise anything
+        message = f"cannot import the system {name!r}: {describe(error)}"
+        raise UsageError(message, "give module:Class; the module must be importable from the current folder") from error
+
+
+def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
+    """Return a new object of a system's class.
+
+    Args:
+        name: as for `find_system`.
+        version: "" for the default.
+        options: of the run.
+
+    Raises:
+        UsageError: there is no such system, version or option.
+        ContractError: the class of a user raised an unexpected exception.
+    """
+    found = find_system(name)
+    with hook(found, "__init__"):
+        return found(version, options)
+
+
+def find_backend(name: str) -> BackendFactory:
+    """Return the class of a backend.
+
+    Raises:
+        UsageError: there is no such backend.
+    """
+    try:
+        found: BackendFactory = _load(BACKENDS[name])
+    except ModuleNotFoundError as error:
+        raise UsageError(f"the backend {name} needs {error.name}", f"pip install 'kingslayer[{name}]'") from error
+    except KeyError:
+        raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
+    return found
+
+
+def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") -> Backend:
+    """Return a backend that works on this machine.
+
+    Args:
+        wanted: its name; "" takes the first that works of those that the system supports.
+        system: what will run on it.
+        run_id: unique to this process, for the names of machines.
+        hosts: the machines of the user, which only the backend ssh uses.
+
+    Raises:
+        UsageError: the system does not support this backend.
+        ClusterError: no backend works; the hint says for each what to do.
+    """
+    if hosts and wanted not in ("", SSH):
+        raise UsageError(f"the backend {wanted} has no hosts", "leave out --hosts, or use --backend ssh")
+    wanted = SSH if hosts else wanted
+    names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
+    reasons = []
+    for name in names:
+        if name not in system.backends:
+            find_backend(name)
+            hint = f"choose one of its `backends`: {', '.join(system.backends)}"
+            raise UsageError(f"{system.name} does not run on {name}", hint)
+        is_plain = name == "memory" and not getattr(system, "has_programs", True)
+        make: BackendFactory = _load(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
+        backend = make(run_id, hosts) if name == SSH else make(run_id)
+        unavailable = backend.probe()
+        if unavailable is None:
+            return backend
+        reasons.append((name, unavailable))
+    if wanted:
+        raise ClusterError(f"the backend {wanted} cannot be used: {reasons[0][1].reason}", reasons[0][1].remedy)
+    what = "; ".join(f"{name}: {unavailable.reason}" for name, unavailable in reasons)
+    hint = "; or ".join(unavailable.remedy for _, unavailable in reasons)
+    raise ClusterError(f"no backend works on this machine ({what})", hint)
+
+
+def _load(path: str) -> Any:
+    module, _, attribute = path.partition(":")
+    return getattr(importlib.import_module(module), attribute)

@@ -1,0 +1,260 @@
+"""Checks a history and decides on the verdict."""
+
+from __future__ import annotations
+
+import math
+import time
+import traceback
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kingslayer.checkers import COMPILED
+from kingslayer.checkers.every_run.server_ends import interference
+from kingslayer.checkers.every_run.stats import OK_MIN, Stats
+from kingslayer.checkers.words import seconds
+from kingslayer.config import MAELSTROM, RunConfig
+from kingslayer.errors import HarnessError, describe
+from kingslayer.harness.run.coverage import coverage
+from kingslayer.harness.signals.interrupt import interruptible
+from kingslayer.history import History
+from kingslayer.lines import without_collections
+from kingslayer.op import CONDITION, END, FINAL, GROWTH, RUN, STATUS, Op
+from kingslayer.protocols import Checker
+from kingslayer.stalls import stalls
+from kingslayer.unexpected import exceptions
+from kingslayer.verdict import Seconds, Summary, Verdict, merge
+
+SLOW_S: Final = 10.0
+"""A check that takes longer should run on compiled kernels."""
+
+_COMPILE: Final = (
+    "Compiled kernels are up to 50 times faster: install a C compiler, then install kingslayer again "
+    "(in a clone of the repository: make setup)"
+)
+
+
+def judge(
+    history: History,
+    checkers: Sequence[Checker],
+    *,
+    errors: Sequence[str] = (),
+    remarks: Sequence[str] = (),
+    interrupted: bool = False,
+    of_run: bool = True,
+    min_ok: int = OK_MIN,
+    parse_s: float = 0.0,
+    seed: int | None = None,
+    store: Path | None = None,
+    warn: Callable[[str], None] = lambda text: None,
+) -> Summary:
+    """Check a history, and decide whether the run can be judged at all.
+
+    An anomaly is a fact whatever else went wrong, so the verdict is invalid first of all. Otherwise the verdict is
+    "error" if a fault was not verified, or if too few operations succeeded: such a run is no evidence. A signal ends
+    the check: the checkers that have not finished are then unknown.
+
+    Args:
+        history: of a run, or from a file.
+        checkers: that decide on it.
+        errors: other reasons why the run cannot be judged.
+        remarks: what a reader of the verdict should know.
+        interrupted: a signal has ended the run early.
+        of_run: it is the history of a run. Otherwise no number of successful operations is required.
+        min_ok: how many operations of a run must succeed.
+        parse_s: how long it took to read the history, in seconds.
+        seed, store: of the run.
+        warn: receives the traceback of a checker that crashed, and a warning about a slow check.
+
+    Returns:
+        The verdict with all that is stored in verdict.json.
+    """
+    start = time.perf_counter()
+    verdicts = _check_all(checkers, history, warn)
+    if left := checkers[len(verdicts) :]:
+        interrupted = True
+        verdicts.append(_unfinished(left, store))
+    verdict = merge(verdicts)
+    check_s = time.perf_counter() - start
+    if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
+        warn(f"the check took {took_s:.0f} s. {_COMPILE}")
+    end = _end(history)
+    shortfall = Stats(min_ok=min_ok).shortfall(history) if of_run else ()
+    problems = [*dict.fromkeys([*errors, *_failure(end)]), *_problems(history, end), *shortfall]
+    counts = history.counts()
+    status = "error" if problems and verdict.status != "invalid" else verdict.status
+    if status == "valid" and not counts.ok:
+        status = "unknown"
+        remarks = (f"none of {counts.invoke} operations has an answer that counts, so nothing can be said", *remarks)
+    return Summary(
+        verdict=status,
+        anomalies=verdict.anomalies,
+        ops=counts,
+        faults=history.fault_outcomes(),
+        coverage=coverage(history),
+        engine=verdict.engine,
+        proved=verdict.proved if status == "valid" else (),
+        seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
+        seed=seed,
+        store=None if store is None else str(store),
+        error="; ".join(problems) or None,
+        shortfall=shortfall,
+        reasons=(*verdict.reasons, *remarks, *(_early(end) if of_run else ()), *_notes(history, end)),
+        interrupted=interrupted,
+    )
+
+
+def ok_needed(config: RunConfig | None) -> int:
+    """Return how many operations of a run must succeed. Maelstrom's tutorial has runs with ten requests, or none."""
+    if config is None or config.system != MAELSTROM:
+        return OK_MIN
+    return min(OK_MIN, math.ceil(config.rate * config.time_limit_s / 3))
+
+
+def _check_all(checkers: Sequence[Checker], history: History, warn: Callable[[str], None]) -> list[Verdict]:
+    """Return the verdicts of the checkers that finished before a signal came."""
+    verdicts: list[Verdict] = []
+    with suppress(KeyboardInterrupt), without_collections(), interruptible():
+        for checker in checkers:
+            verdicts.append(_check(checker, history, warn))
+    return verdicts
+
+
+def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:
+    """Run one checker. If it crashes, its verdict is unknown."""
+    try:
+        return checker.check(history)
+    except HarnessError:
+        raise
+    except (Exception, SystemExit) as error:  # a checker of the user may raise anything
+        warn(f"the checker {checker.name} crashed:\n{traceback.format_exc()}")
+        reason = f"the checker {checker.name} crashed: {describe(error)}"
+        return Verdict(status="unknown", engine=checker.name, reasons=(reason,))
+
+
+def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
+    """Return the verdict of the checkers that were interrupted, or that had not begun."""
+    names = ", ".join(checker.name for checker in checkers)
+    again = "the same command" if store is None else f"`kingslayer check {store}`"
+    return Verdict(
+        status="unknown", reasons=(f"interrupted before these checks were done: {names}; repeat them with {again}",)
+    )
+
+
+def _problems(history: History, end: Op | None) -> list[str]:
+    """Return why the history of a run cannot be judged."""
+    cut_off = _cut_off(history) if _is_whole(end) else []
+    known = [*_unverified(history), *_changed(history), *_lost(history), *_without_status(history)]
+    return [*known, *interference(history), *cut_off]
+
+
+def _notes(history: History, end: Op | None) -> list[str]:
+    """Return what else a reader of the verdict should know of the run."""
+    cut_off = [] if _is_whole(end) else _cut_off(history)
+    return [*_stalled(history), *_exceptions(history), *_missed(history), *_growth(history), *cut_off]
+
+
+def _is_whole(end: Op | None) -> bool:
+    """Return whether the run was done to its end, so that no fault may be active any more."""
+    return end is not None and end.type == "ok"
+
+
+def _end(history: History) -> Op | None:
+    """Return the event that says what ended the run; None if the harness was killed."""
+    return next((op for op in reversed(history.non_client_events) if (op.process, op.f) == (RUN, END)), None)
+
+
+def _failure(end: Op | None) -> list[str]:
+    """Return the failure that ended the run, if there was one."""
+    return [end.error or "the run failed"] if end is not None and end.type == "fail" else []
+
+
+def _early(end: Op | None) -> list[str]:
+    """Return a remark if something other than a failure ended the run early."""
+    if end is None:
+        return ["the history was cut off: the harness was killed, or could not write to the disk"]
+    return ["the run was stopped early"] if end.type == "info" else []
+
+
+def _unverified(history: History) -> list[str]:
+    return [
+        f"fault {fault.fault} ({fault.kind}) was not verified: {fault.error}"
+        for fault in history.faults
+        if fault.error is not None
+    ]
+
+
+def _stalled(history: History) -> list[str]:
+    """Return a remark if a machine stalled: time limits then say less."""
+    found = stalls(history)
+    if not found:
+        return []
+    longest = max(found, key=lambda stall: stall.end_ns - stall.begin_ns)
+    who = longest.node or "the harness"
+    length, begin = seconds(longest.end_ns - longest.begin_ns, longest.begin_ns)
+    others = sum(stall.end_ns < longest.begin_ns or stall.begin_ns > longest.end_ns for stall in found)
+    more = f", and there were {others} shorter stalls" if others else ""
+    return [
+        f"{who} stalled for {length} at {begin}{more}. Was the machine asleep, overloaded or stopped? Whatever was "
+        "late because of that is no anomaly"
+    ]
+
+
+def _lost(history: History) -> list[str]:
+    """Return an error if no node served after the last heal: nobody could read what the system had kept."""
+    for op in history.non_client_events:
+        if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
+            late, nodes = op.value.get("late"), op.value.get("nodes")
+            if isinstance(late, list) and late and len(late) == nodes:
+                return ["no node served after the last fault was healed; see the logs of the nodes"]
+    return []
+
+
+def _exceptions(history: History) -> list[str]:
+    """Return a remark for each kind of unexpected exception: the outcome of the operation hides it."""
+    return [
+        f"the method {raised.during} raised {raised.error} (on {raised.node}; the report has the traceback)"
+        for raised in exceptions(history)
+    ]
+
+
+def _without_status(history: History) -> list[str]:
+    """Return an error if a mistake in `status` hid to the end whom some nodes took for the leader."""
+    events = history.non_client_events
+    mistakes = [raised.error for raised in exceptions(history) if raised.during == STATUS]
+    if not mistakes or not any((op.process, op.f, op.type) == (RUN, FINAL, "ok") for op in events):
+        return []
+    last = {op.node: op.type for op in events if op.f == STATUS and op.type != "invoke"}
+    silent = [str(node) for node, outcome in last.items() if outcome != "ok"]
+    reason = f"the status of {', '.join(silent)} is unknown, so a second leader could not be seen: status raised"
+    return [f"{reason} {mistakes[0]}"] if silent else []
+
+
+def _changed(history: History) -> list[str]:
+    return [
+        f"{op.node} did not return to its condition before the faults: {op.error}"
+        for op in history.non_client_events
+        if op.f == CONDITION and op.error is not None
+    ]
+
+
+def _growth(history: History) -> list[str]:
+    return [
+        f"the {what} of {op.node} kept growing by {rate >> 10:,} KiB/s after the last heal, without any client"
+        for op in history.non_client_events
+        if op.process == f"{GROWTH}:{op.node}"
+        for what, rate in history.value(op, dict[str, int]).items()
+    ]
+
+
+def _missed(history: History) -> list[str]:
+    return [f"fault {missed.fault} ({missed.kind}) was not injected: {missed.why}" for missed in history.missed]
+
+
+def _cut_off(history: History) -> list[str]:
+    return [
+        f"fault {fault.fault} ({fault.kind}) was still active when the history ended"
+        for fault in history.faults
+        if fault.error is None and not fault.verified
+    ]

@@ -1,0 +1,366 @@
+"""Workers: each takes operations from the generator, performs them on its client, and records both events.
+
+All workers run on one event loop. A timeout of asyncio for each operation would halve the rate, so one task checks the
+deadlines of all workers every TICK_S. Only this module decides whether an operation is recorded as ok, fail or info.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.errors import ContractError, Definite, HarnessError, Indefinite, describe, is_unexpected
+from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.harness.run.recorder import FLUSH_S, Recorder
+from kingslayer.harness.signals.hooks import contained
+from kingslayer.op import NEMESIS, Call, EventType
+from kingslayer.protocols import Client
+
+TICK_S: Final = 0.01
+BACK_OFF_MIN_S: Final = 0.005
+BACK_OFF_MAX_S: Final = 0.1
+OPEN_MIN_S: Final = 1.0
+"""How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
+time would say nothing about the system."""
+
+CLOSE_S: Final = 0.5
+CUT_AGAIN_S: Final = 0.5
+CUTS_MAX: Final = 3
+"""How often a late operation is cancelled, CUT_AGAIN_S apart, before the run ends with an error of its client."""
+
+ClientFactory = Callable[[str], Client]
+"""Makes a client of the node with this name; the client is not opened yet."""
+
+
+class Worker:
+    """Performs one operation at a time, as a client or as the nemesis.
+
+    A client's logical process ends with an operation of unknown outcome; the worker then goes on as a new process.
+
+    Args:
+        context: what the generator knows of this worker.
+        node: the node of its clients; None for the nemesis.
+        client: makes its clients.
+        recorder: where the events go.
+        timeout_s: after which an operation is cancelled; None: never.
+
+    Attributes:
+        deadline_ns: when the present operation is cancelled; 0 while there is none.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        node: str | None,
+        client: Callable[[], Client],
+        recorder: Recorder,
+        timeout_s: float | None,
+    ) -> None:
+        self.context = context
+        self.deadline_ns = 0
+        self._node = node
+        self._make_client = client
+        self._recorder = recorder
+        self._timeout_ns = None if timeout_s is None else int(timeout_s * SECOND_NS)
+        self._client: Client | None = None
+        self._task: asyncio.Task[Any] | None = None
+        self._cuts = 0
+        self._method = ""
+        self._refusals = 0
+
+    def cut_off(self, now_ns: int) -> None:
+        """Cancel the present operation, which is late: its outcome is unknown.
+
+        Raises:
+            ContractError: the client ignored CUTS_MAX cancellations.
+        """
+        if self._cuts == CUTS_MAX:
+            message = f"a client of {self._node} ignores cancellation: {CUTS_MAX} times after its timeout"
+            raise ContractError(message, f"let asyncio.CancelledError pass through its method {self._method}")
+        self._cuts += 1
+        self.deadline_ns = now_ns + int(CUT_AGAIN_S * SECOND_NS)
+        assert self._task is not None
+        self._task.cancel()
+
+    def bind(self) -> None:
+        """Note the current task as the one that runs this worker."""
+        self._task = asyncio.current_task()
+
+    async def perform(self, call: Call) -> EventType:
+        """Perform one operation, record its invocation and completion, and return its outcome.
+
+        Raises:
+            ContractError: the client broke its protocol, and what it returned is not recorded; or the System's own code
+                fails when a fault is healed.
+        """
+        if self._client is None and not await self._connect(call):
+            return "fail"
+        assert self._client is not None
+        process, record, node = self.context.process, self._recorder.record, self._node
+        started_ns = record(process, "invoke", call.f, node, call.key, call.value)
+        value: Any = call.value
+        observed: Any = msgspec.UNSET
+        error: str | None = None
+        raised: Exception | None = None
+        outcome: EventType = "ok"
+        self._begin("invoke", started_ns)
+        try:
+            value = await contained(self._client.invoke, call)
+        except Definite as reason:
+            outcome, observed, error = "fail", reason.observed, reason.error
+        except Indefinite as reason:
+            outcome, observed, error, raised = "info", reason.observed, reason.error, reason
+        except asyncio.CancelledError as reason:
+            if not self._cuts and self._cancelled():
+                await self._retire()
+                raise
+            outcome, error = "info", str(reason) or "the client cancelled it"
+        except HarnessError as reason:
+            outcome, error, raised = "info", str(reason), reason
+        except Exception as reason:  # after any other error the operation may have happened
+            outcome, error, raised = "info", describe(reason), reason
+        if self._end():
+            value, outcome, observed, error = call.value, "info", msgspec.UNSET, "timed out"
+        record(process, outcome, call.f, node, call.key, value, observed, error)
+        if isinstance(raised, ContractError):
+            raise raised
+        if raised is not None:
+            self._recorder.exception(call.f, node, raised)
+        if outcome == "info":
+            await self._retire()
+        refused = is_unexpected(raised) if raised is not None else outcome == "fail" and observed is msgspec.UNSET
+        self._refusals = self._refusals + 1 if refused else 0
+        if refused:
+            # Clients of a dead node fail at once. Without a pause they would use up the rate of all others.
+            await asyncio.sleep(min(BACK_OFF_MIN_S * 2 ** min(self._refusals, 8), BACK_OFF_MAX_S))
+        return outcome
+
+    async def close(self) -> None:
+        """Close the client, if one is open."""
+        client, self._client = self._client, None
+        if client is None:
+            return
+        own = asyncio.current_task() is self._task
+        if own:
+            # A client that ignores the timeout below is cut off later.
+            self._begin("close", self._recorder.now_ns() + int(CLOSE_S * SECOND_NS))
+        # An error or a hang at this point changes nothing of what was recorded.
+        with contextlib.suppress(Exception, asyncio.CancelledError):
+            async with asyncio.timeout(CLOSE_S):
+                await contained(client.close)
+        if own:
+            self._end()
+
+    def _begin(self, method: str, started_ns: int, least_s: float = 0.0) -> None:
+        self._method = method
+        if self._timeout_ns is not None:
+            self.deadline_ns = started_ns + max(self._timeout_ns, int(least_s * SECOND_NS))
+
+    def _end(self) -> bool:
+        """Return whether the operation was late. If so, its answer does not count: it is info."""
+        self.deadline_ns = 0
+        if not self._cuts:
+            return False
+        assert self._task is not None
+        for _ in range(self._cuts):
+            self._task.uncancel()
+        self._cuts = 0
+        return True
+
+    def _cancelled(self) -> bool:
+        """Return whether this worker is being stopped; if not, the client itself raised CancelledError."""
+        return self._task is not None and self._task.cancelling() > 0
+
+    async def _connect(self, call: Call) -> bool:
+        """Open a client. If that fails, record the operation as fail, because it was never sent."""
+        client = self._make_client()
+        self._client = client
+        reason: BaseException | None = None
+        self._begin("open", self._recorder.now_ns(), OPEN_MIN_S)
+        try:
+            await contained(client.open)
+        except (Exception, asyncio.CancelledError) as raised:  # a client may fail to connect with any error
+            reason = raised
+        if self._end():
+            reason = TimeoutError("timed out")
+        if reason is None:
+            return True
+        await self.close()
+        if self._cancelled():
+            raise asyncio.CancelledError
+        process, record = self.context.process, self._recorder.record
+        record(process, "invoke", call.f, self._node, call.key, call.value)
+        error = f"no connection: {str(reason) or type(reason).__name__}"
+        if isinstance(reason, Exception) and is_unexpected(reason):
+            error = f"open raised {describe(reason)}"
+        record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error)
+        if isinstance(reason, Exception):
+            self._recorder.exception("open", self._node, reason)
+        await asyncio.sleep(BACK_OFF_MAX_S)
+        return False
+
+    async def _retire(self) -> None:
+        """End the logical process: its last operation may still take effect, so it cannot begin another one."""
+        if isinstance(self.context.process, int):
+            self.context.process += self.context.workers
+            await self.close()
+
+
+class Drive:
+    """All workers of a run. It runs one generator after another.
+
+    Args:
+        recorder: where the events go.
+        nodes: names of the nodes; the clients of worker w connect to nodes[w % len(nodes)].
+        client: makes clients.
+        nemesis: injects and heals faults; None for a run without faults.
+        concurrency: number of workers with clients.
+        timeout_s: of each operation of a client.
+        nemesis_workers: number of workers that share the nemesis; so many faults can be injected or healed at once.
+    """
+
+    def __init__(
+        self,
+        recorder: Recorder,
+        nodes: Sequence[str],
+        client: ClientFactory,
+        nemesis: Client | None,
+        concurrency: int,
+        timeout_s: float,
+        nemesis_workers: int = 1,
+    ) -> None:
+        self._recorder = recorder
+        self._timeout_ns = int(timeout_s * SECOND_NS)
+        nemesis_workers = 0 if nemesis is None else nemesis_workers
+        workers = concurrency + nemesis_workers
+        self._workers = []
+        for number in range(concurrency):
+            node = nodes[number % len(nodes)]
+            context = Context(number, number, workers, concurrency)
+            self._workers.append(Worker(context, node, _pinned(client, node), recorder, timeout_s))
+        for number in range(1, nemesis_workers + 1):
+            assert nemesis is not None
+            context = Context(-number, NEMESIS, workers, concurrency)
+            self._workers.append(Worker(context, None, lambda: nemesis, recorder, None))
+        self._changed: asyncio.Event | None = None  # set when the generator may have another answer
+        self._over = False
+        self._latest: Worker | None = None
+        self._busy = 0
+        self._stuck = 0  # workers that wait for `_changed` without a time limit
+
+    async def run(self, generator: Generator, random: Random, stop: asyncio.Event) -> None:
+        """Run all workers until the generator has no operation left for any of them, or until `stop` is set.
+
+        An operation that `stop` interrupts has no completion in the history: its outcome is unknown.
+
+        Args:
+            generator: of the operations.
+            random: source of its random choices.
+            stop: ends the run early.
+
+        Raises:
+            ContractError: a client or the generator broke its protocol.
+            ClusterError: the history cannot be written.
+        """
+        source = generator.start(random)
+        self._busy, self._stuck, self._changed, self._over = len(self._workers), 0, None, False
+        workers = [asyncio.create_task(self._work(worker, source, stop)) for worker in self._workers]
+        others = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
+        working = asyncio.gather(*workers)
+        tasks: list[asyncio.Future[Any]] = [working, *others]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+        finally:
+            self._over = True
+            for each in (*workers, *others):
+                each.cancel()
+            # A client may ignore its cancellation: do not wait for it any longer.
+            await asyncio.wait([*tasks, *workers], timeout=2 * CLOSE_S)
+            if working.done() and not working.cancelled():
+                working.exception()  # asyncio warns of an exception that nobody retrieved
+        self._recorder.flush()
+
+    async def close(self) -> None:
+        """Close all clients. One that ignores its cancellation is left alone."""
+        await asyncio.wait([asyncio.create_task(worker.close()) for worker in self._workers], timeout=2 * CLOSE_S)
+
+    async def _work(self, worker: Worker, source: Source, stop: asyncio.Event) -> None:
+        context, now_ns = worker.context, self._recorder.now_ns
+        worker.bind()
+        while not self._over and not stop.is_set():
+            context.time_ns = now_ns()
+            found = source.next(context)
+            if context.changed:
+                context.changed = False
+                self._wake()
+            if type(found) is Wait:
+                await self._wait(found, context.time_ns)
+                continue
+            if found is None:
+                break
+            if type(found) is not Call:
+                raise ContractError(f"a generator returned {found!r}", "a source returns a Call, a Wait or None")
+            listeners = context.on_end
+            if not listeners:
+                await worker.perform(found)
+            else:
+                context.on_end = []
+                outcome = await worker.perform(found)
+                for ended in listeners:
+                    ended(outcome)
+                self._wake()
+            if self._latest is worker:
+                await asyncio.sleep(0)  # a client that answers at once would block all other tasks
+            self._latest = worker
+        self._busy -= 1
+        self._wake()
+
+    async def _wait(self, wait: Wait, now_ns: int) -> None:
+        seconds = (wait.until_ns - now_ns) / SECOND_NS if wait.until_ns < FOREVER_NS else None
+        if seconds is not None and not wait.early:
+            await asyncio.sleep(seconds)
+            return
+        self._stuck += seconds is None
+        if self._stuck == self._busy:
+            raise ContractError("all workers wait for one another", "correct the generator: a phase of it never ends")
+        if self._changed is None:
+            self._changed = asyncio.Event()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._changed.wait()
+
+    def _wake(self) -> None:
+        """Let all waiting workers ask the generator again."""
+        if self._changed is not None:
+            self._changed.set()
+            self._changed = None
+            self._stuck = 0
+
+    async def _tick(self) -> None:
+        """Cancel late operations, and write events to the file every FLUSH_S."""
+        recorder, flush_ns = self._recorder, int(FLUSH_S * SECOND_NS)
+        flushed_ns = look_ns = 0
+        while True:
+            await asyncio.sleep(TICK_S)
+            now_ns = recorder.now_ns()
+            if now_ns >= look_ns:
+                look_ns = now_ns + self._timeout_ns  # no operation that begins from now on is late before this
+                for worker in self._workers:
+                    if 0 < worker.deadline_ns <= now_ns:
+                        worker.cut_off(now_ns)
+                    if 0 < worker.deadline_ns < look_ns:
+                        look_ns = worker.deadline_ns
+            if now_ns - flushed_ns >= flush_ns:
+                recorder.flush()
+                flushed_ns = now_ns
+
+
+def _pinned(client: ClientFactory, node: str) -> Callable[[], Client]:
+    return lambda: client(node)

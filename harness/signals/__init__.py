@@ -1,0 +1,1 @@
+"""What ends a run early: signals, the watchdog, and the time limits of a System's methods."""

@@ -1,0 +1,194 @@
+"""Ctrl-C, SIGTERM and SIGHUP: the first one ends a run early, the second one quits at once.
+
+However the code of a user's system behaves, the command ends QUIT_S after the first signal. See watchdog.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import signal
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from types import FrameType
+from typing import Any, ClassVar, TypeVar
+
+from kingslayer.errors import HarnessError
+from kingslayer.harness.signals.hooks import END_S, is_users
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.signals.watchdog import BLOCKED_S, SIGNALS, Watchdog
+
+T = TypeVar("T")
+
+left: list[asyncio.Task[Any]] = []
+"""Tasks that ignore their cancellation. Python might wait for ever when it removes them at the end of the process."""
+
+
+class Interrupted(HarnessError):
+    """The command was stopped before there was a verdict."""
+
+    exit_code: ClassVar[int] = 130
+
+
+@contextmanager
+def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float) -> Iterator[Watchdog]:
+    """Inside the block, let the first signal set `stop`, and the second one cancel the current task.
+
+    Args:
+        stop: ends the run early.
+        tell: receives what happens then.
+        blocked_s: how long code may block the event loop. Then the run fails.
+
+    Raises:
+        Interrupted: a signal ended the block.
+        Exception: the failure that ended it.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+
+    signals = 0
+
+    def stopped() -> None:
+        nonlocal signals
+        signals += 1
+        if signals > 1:
+            task.cancel()
+        elif stop.exit_code is None:
+            tell("stopping: healing the faults and checking the history so far (press Ctrl-C again to quit at once)")
+            stop.set()
+
+    watchdog = Watchdog(asyncio.get_running_loop(), task, stop, stopped, blocked_s)
+    try:
+        yield watchdog
+    except Interrupted as interrupted:
+        raise stop.error or interrupted from None
+    except asyncio.CancelledError:
+        hint = "check the events so far with `kingslayer check store/latest`"
+        raise stop.error or Interrupted("stopped before there was a verdict", hint) from None
+    finally:
+        watchdog.close()
+
+
+@contextmanager
+def alarms_end(cancel: Callable[[], None]) -> Iterator[None]:
+    """End the block with the exception that a handler of SIGALRM raises, such as that of pytest-timeout.
+
+    Without this, asyncio would swallow an exception that strikes in a callback of the event loop.
+
+    Args:
+        cancel: lets the block end soon.
+    """
+    handler = signal.getsignal(signal.SIGALRM)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    raised: list[BaseException] = []
+
+    def later(number: int, frame: FrameType | None) -> None:
+        try:
+            handler(number, frame)
+        except BaseException as error:
+            raised.append(error)
+            cancel()
+
+    signal.signal(signal.SIGALRM, later)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGALRM, handler)
+        if raised:
+            raise raised[0].with_traceback(None) from None
+
+
+def may_block_s(system: object) -> float:
+    """Return how long the code of a system may block the event loop. kingslayer's own systems are trusted."""
+    return BLOCKED_S if is_users(system) else math.inf
+
+
+@contextmanager
+def interruptible() -> Iterator[None]:
+    """Let signals raise KeyboardInterrupt inside the block, for computations that block the event loop."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        raise KeyboardInterrupt
+
+    before = {number: signal.signal(number, interrupt) for number in SIGNALS}
+    try:
+        with Watchdog.computing():
+            yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False) -> T:
+    """Await `work`, but cancel it when `stop` is set.
+
+    Args:
+        stop: ends the wait.
+        work: what is awaited.
+        last: it is one of the steps that follow an early stop: it may go on for `stop.left_s()`.
+
+    Raises:
+        Interrupted: `stop` was set first.
+    """
+    task, stopper = asyncio.ensure_future(work), asyncio.ensure_future(stop.wait())
+    try:
+        await asyncio.wait({task, stopper}, return_when=asyncio.FIRST_COMPLETED)
+        if not task.done() and last:
+            await asyncio.wait({task}, timeout=stop.left_s())
+        if not task.done() or (stop.is_set() and not last):
+            raise Interrupted("stopped before the clients started")
+        return task.result()
+    finally:
+        for each in (task, stopper):
+            if not each.cancel() and not each.cancelled():
+                each.exception()  # asyncio warns of an exception that nobody retrieved
+        await asyncio.wait({task, stopper}, timeout=2 * END_S)  # code that ignores its cancellation is left alone
+
+
+async def certainly(work: Coroutine[Any, Any, None]) -> None:
+    """Await `work` to its end, even if the caller is cancelled meanwhile."""
+    task = asyncio.ensure_future(work)
+    while not task.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait({task})
+    task.result()
+
+
+def run(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None = None) -> T:
+    """Run a coroutine like asyncio.run, but leave tasks and threads alone that do not end.
+
+    If another task calls sys.exit(), only that task ends.
+
+    Args:
+        work: the coroutine.
+        loop: on which it runs, and which is closed afterwards; by default a new one.
+    """
+    loop = asyncio.new_event_loop() if loop is None else loop
+    asyncio.set_event_loop(loop)
+    try:
+        task = loop.create_task(work)
+        while not task.done():
+            with suppress(SystemExit):
+                loop.run_until_complete(task)
+        return task.result()
+    finally:
+        if all_end(loop):
+            loop.run_until_complete(loop.shutdown_asyncgens())
+        else:
+            left.extend(asyncio.all_tasks(loop))
+        asyncio.set_event_loop(None)
+        loop.close()
+
+
+def all_end(loop: asyncio.AbstractEventLoop) -> bool:
+    """Cancel all tasks of a loop that stands still. Return whether they end within END_S."""
+    tasks = asyncio.all_tasks(loop)
+    for task in tasks:
+        task.cancel()
+    return not tasks or not loop.run_until_complete(asyncio.wait(tasks, timeout=END_S))[1]

@@ -1,0 +1,215 @@
+"""A thread that watches the event loop of a run, because code in the loop cannot watch itself.
+
+It receives the signals that stop a run. It interrupts code that blocks the event loop, such as `time.sleep` in a user's
+client. If the run does not end in time after a stop, it ends the process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from traceback import FrameSummary
+from types import FrameType
+from typing import Any, ClassVar, Final
+
+from kingslayer.errors import ContractError, place_of_frame
+from kingslayer.harness.signals.stop import Stop
+
+SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+BREAK: Final = signal.SIGVTALRM
+"""The signal that interrupts code that blocks the event loop. Nothing else uses it."""
+
+TICK_S: Final = 0.1
+BLOCKED_S: Final = 10.0
+"""How long the code of a user's system may block the event loop."""
+
+BLOCKED_AFTER_STOP_S: Final = 0.5
+VERDICT_S: Final = 7.5
+"""How long after a stop the run may need for its verdict."""
+
+CUT_AGAIN_S: Final = 1.0
+"""After that, what follows the verdict is cut off, too, such as the work on a long report."""
+
+QUIT_S: Final = 9.5
+"""How long after a stop the process lives at most."""
+
+_CLEAN: Final = """
+import os, sys, time
+for _ in range(100):
+    if os.path.exists("/proc/" + sys.argv[1]):
+        time.sleep(0.1)
+from kingslayer.clusters.backends.leftovers import clean
+clean()
+"""
+
+
+class Blocked(asyncio.CancelledError):
+    """Raised in code that blocks the event loop. Like a cancellation, it passes through `except Exception`.
+
+    Args:
+        place: the line that blocked.
+        blocked_s: for how long.
+    """
+
+    def __init__(self, place: FrameSummary, blocked_s: float) -> None:
+        where = f"{Path(place.filename).name}:{place.lineno}"
+        super().__init__(f"{place.name} blocked the event loop for {blocked_s:.0f} s at {where}")
+        self.place = place
+
+
+class Watchdog:
+    """Watches one event loop until `close`. Create it in the main thread, in a task of the loop.
+
+    Args:
+        loop: the running loop.
+        task: the task of the run. It is cancelled if the run must end.
+        stop: ends the run if code blocks the loop for longer than `blocked_s`.
+        stopped: called in the loop at each signal.
+        blocked_s: how long code may block the loop.
+    """
+
+    _computing: ClassVar[bool] = False
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        task: asyncio.Task[Any],
+        stop: Stop,
+        stopped: Callable[[], None],
+        blocked_s: float,
+    ) -> None:
+        self._loop = loop
+        self._task = task
+        self._stop = stop
+        self._stopped = stopped
+        self._blocked_s = blocked_s
+        self._only_interrupt = False
+        self._stopped_s: float | None = None
+        self._signals = 0  # that `stopped` was not called for yet
+        self._silent_ticks = 0
+        self._cut_s = VERDICT_S  # after a stop
+        reader, self._writer = os.pipe()
+        os.set_blocking(self._writer, False)
+        self._wakeup = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+        self._handlers = {number: signal.signal(number, lambda *_: None) for number in SIGNALS}
+        self._handlers[BREAK] = signal.signal(BREAK, self._break)
+        self._thread = threading.Thread(target=self._run, args=(reader,), name="kingslayer watchdog", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the thread, and restore the handlers of signals."""
+        signal.set_wakeup_fd(self._wakeup)
+        os.close(self._writer)
+        self._thread.join()
+        for number, handler in self._handlers.items():
+            signal.signal(number, handler)
+
+    def only_interrupt(self, blocked_s: float) -> None:
+        """From now on, interrupt code that blocks the loop for longer than this, and let the run go on."""
+        self._blocked_s, self._only_interrupt = blocked_s, True
+
+    @classmethod
+    @contextmanager
+    def computing(cls) -> Iterator[None]:
+        """Inside the block, the event loop may be blocked."""
+        before, cls._computing = cls._computing, True
+        try:
+            yield
+        finally:
+            cls._computing = before
+
+    def _run(self, reader: int) -> None:
+        while True:
+            if select.select([reader], [], [], TICK_S)[0]:
+                numbers = os.read(reader, 64)
+                if not numbers:
+                    break
+                for number in numbers:
+                    if number in SIGNALS:
+                        self._stopped_s = self._stopped_s or time.monotonic()
+                        self._signals += 1
+                        self._in_loop(self._deliver)
+                continue
+            self._look()
+        os.close(reader)
+
+    def _look(self) -> None:
+        """Interrupt code that blocks the loop, and end what takes too long after a stop."""
+        self._silent_ticks = 0 if self._computing else self._silent_ticks + 1
+        self._in_loop(self._beat)
+        allowed_s = self._blocked_s if self._stopped_s is None else BLOCKED_AFTER_STOP_S
+        if self._silent_ticks * TICK_S > allowed_s:  # in ticks, because this thread may have been stopped as well
+            signal.pthread_kill(threading.main_thread().ident or 0, BREAK)
+        if self._stopped_s is None:
+            return
+        after_s = time.monotonic() - self._stopped_s
+        if after_s > QUIT_S:
+            self._quit()
+        if after_s > self._cut_s:
+            self._cut_s += CUT_AGAIN_S
+            if self._computing:
+                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            else:
+                self._in_loop(self._task.cancel)
+
+    def _in_loop(self, call: Callable[[], object]) -> None:
+        with suppress(RuntimeError):  # the loop may be closed
+            self._loop.call_soon_threadsafe(call)
+
+    def _deliver(self) -> None:
+        while self._signals:
+            self._signals -= 1
+            self._stopped()
+
+    def _beat(self) -> None:
+        self._silent_ticks = 0
+
+    def _break(self, number: int, frame: FrameType | None) -> None:
+        """Interrupt the code that blocks the loop, if it is still there. This runs in the main thread."""
+        place = None if frame is None else place_of_frame(frame)
+        if place is None or not self._silent_ticks:
+            return
+        if self._only_interrupt and self._stopped_s is None and _is_importing(frame):
+            return  # this happens once, and takes long on a busy machine
+        blocked = Blocked(place, self._silent_ticks * TICK_S)
+        self._silent_ticks = 0
+        if self._stopped_s is None and not self._only_interrupt:
+            hint = f"use async libraries, or `await asyncio.to_thread(…)`. It blocked here: {place.line}"
+            self._stopped_s = time.monotonic()
+            self._stop.fail(ContractError(str(blocked), hint))
+        self._deliver()  # now, so that no other client blocks the loop in turn
+        raise blocked
+
+    def _quit(self) -> None:
+        """End the process with the code of the verdict, if there is one. Another process removes what is left."""
+        code = self._stop.exit_code
+        with suppress(OSError):
+            if code is None:
+                text = "the run did not end in time after it was stopped; check it with `kingslayer check store/latest`"
+                os.write(2, f"error: {text}\n".encode())
+            subprocess.Popen(  # noqa: S603
+                [sys.executable, "-c", _CLEAN, str(os.getpid())],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+            )
+        os._exit(130 if code is None else code)
+
+
+def _is_importing(frame: FrameType | None) -> bool:
+    """Return whether this code runs because a module is being imported."""
+    while frame is not None:
+        if frame.f_code.co_filename == "<frozen importlib._bootstrap>":
+            return True
+        frame = frame.f_back
+    return False

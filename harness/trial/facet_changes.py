@@ -1,0 +1,70 @@
+"""Holds the changes of one facet to the proof that clients send each request once, and notes what came out."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from kingslayer.errors import describe
+from kingslayer.harness.signals.watchdog import Blocked
+from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped
+from kingslayer.harness.trial.changes import CHANGES, Changes
+from kingslayer.harness.trial.lost_messages import Broken
+from kingslayer.harness.trial.node_relays import Proxies
+from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, Proof, Unprovable
+
+
+async def prove(
+    calls: Calls, proxies: Proxies, connect: Connect, *, hang_s: float = HANG_S, settle_s: float = SETTLE_S
+) -> None:
+    """Prove that the clients of a facet send each request once.
+
+    Args:
+        calls: of the facet's methods. Mistakes are noted there.
+        proxies: in front of a node.
+        connect: makes the clients.
+        hang_s: how long replies are missing.
+        settle_s: how long a client may take to get replies again.
+    """
+    changes = CHANGES[calls.kind]
+    with suppress(Stopped):
+        await _reach(changes, calls, proxies, connect)
+        sound = [change for change in changes.all if not calls.mistakes.get(change.method)]
+        proofs = (Proof(change, changes.ask, proxies, connect, hang_s, settle_s) for change in sound)
+        await asyncio.gather(*(_note(proof, calls) for proof in proofs))
+
+
+async def _reach(changes: Changes, calls: Calls, proxies: Proxies, connect: Connect) -> None:
+    """Ask the server through a proxy. A client that blocks the event loop gets no reply there.
+
+    Raises:
+        Stopped: that failed.
+    """
+    async with proxies.one() as proxy:
+        facet = connect(proxy.address.partition(":")[0])
+        for method, call in (("open", facet.open), (changes.look, lambda: changes.ask(facet))):
+            with calls.noting(method, needed=True):
+                try:
+                    async with asyncio.timeout(CALL_S):
+                        await call()
+                except Exception as error:
+                    why = f"{method} fails where a proxy takes the place of node.ip: {describe(error)}"
+                    calls.skipped.append(f"whether requests are sent once is not known: {why}")
+                    raise Stopped from None
+
+
+async def _note(proof: Proof, calls: Calls) -> None:
+    """Do a proof, and note what came out."""
+    method = proof.change.method
+    try:
+        await proof.run()
+    except Blocked as blocked:
+        with calls.noting(method):
+            raise blocked
+    except Broken as broken:
+        calls.require(method, False, str(broken))
+    except Exception as error:
+        why = str(error) if isinstance(error, Unprovable) else describe(error)
+        calls.skipped.append(f"whether {method} sends its request once is not known: {why}")
+    else:
+        calls.proved.append(f"{method} sends each request once, and is honest if its reply is lost")

@@ -1,0 +1,217 @@
+"""The proof that a client sends the request of one change once, to a server that does not count.
+
+If the request that makes a change was lost, and the change is made all the same, then the client sent that request
+again. A call may need several requests, so the first step is to find out which of them makes the change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, TypeVar, cast
+
+from kingslayer.facets import Facet
+from kingslayer.harness.signals.watchdog import Blocked
+from kingslayer.harness.trial.changes import TTL_S, Change
+from kingslayer.harness.trial.lost_messages import (
+    CHECKS_WITHOUT_COUNT,
+    POLL_S,
+    Broken,
+    Check,
+    Invoke,
+    Resent,
+    Subject,
+    reply_lost,
+    reply_lost_then_cut,
+)
+from kingslayer.harness.trial.node_relays import Proxies
+
+HANG_S: Final = 1.5
+"""How long replies are missing: longer than an operation of a run may take by default."""
+SETTLE_S: Final = 4.0
+"""How long a client may take to get replies again, and to repeat a request."""
+APPLY_S: Final = 1.0
+"""How long a call may take to make its change while nothing is lost."""
+PATIENCE_S: Final = 5.0
+"""How long to wait for anything else."""
+LIMIT_S: Final = TTL_S
+"""Limit for one try. A lock that was taken in it has not expired at its end."""
+REQUESTS_MAX: Final = 8
+"""A call that sends more is not examined."""
+
+Connect = Callable[[str], Facet]
+"""Makes a facet, not opened yet, of the node at this IP address."""
+
+T = TypeVar("T")
+
+
+class Unprovable(Exception):
+    """Nothing can be said about a client, for this reason."""
+
+
+class Requests(NamedTuple):
+    """The requests of a call in which the text of its change is found.
+
+    Attributes:
+        deciding: number of the one that makes the change; the first one has number 1.
+        all: how many there are while nothing is lost.
+    """
+
+    deciding: int
+    all: int
+
+
+@dataclass(frozen=True)
+class Proof:
+    """The proof for one change.
+
+    Attributes:
+        change: which one.
+        look: asks the server for anything.
+        proxies: in front of a node.
+        connect: makes the clients.
+        hang_s: how long replies are missing.
+        settle_s: how long a client may take to get replies again.
+    """
+
+    change: Change
+    look: Callable[[Any], Awaitable[Any]]
+    proxies: Proxies
+    connect: Connect
+    hang_s: float = HANG_S
+    settle_s: float = SETTLE_S
+
+    async def run(self) -> None:
+        """Do all checks.
+
+        Raises:
+            Broken, Blocked: the client made a mistake.
+            Exception: nothing can be said about the client.
+        """
+        requests = await self._examine()
+        checks = [(check, requests.deciding) for check in CHECKS_WITHOUT_COUNT]
+        checks += [(reply_lost_then_cut, later) for later in range(requests.deciding + 1, requests.all + 1)]
+        if not any(await _all(self._check(check, first, requests.all) for check, first in checks)):
+            raise Unprovable("its change was never there after its reply was lost")
+
+    async def _examine(self) -> Requests:
+        """Find out which request makes the change.
+
+        Raises:
+            Unprovable: that cannot be told.
+        """
+        async with self._subject() as (subject, text):
+            facet = await subject.open()
+            await self._marked(subject, 1)(facet, text)
+            made = await _is_made(subject, text)
+            heard, count = subject.proxy.heard, subject.proxy.marked
+        if not heard:
+            raise Unprovable("the client does not send it to node.ip. Does it have an address from elsewhere?")
+        if not count:
+            raise Unprovable("its requests do not show the text that they carry. Are they encoded?")
+        if not made:
+            raise Unprovable("other clients do not see its change")
+        if count > REQUESTS_MAX:
+            raise Unprovable(f"it sends {count} requests")
+        enough = await _all(self._is_enough(number) for number in range(1, count + 1))
+        if True not in enough:
+            raise Unprovable("its change is made by a request that does not show the text. Is it a transaction?")
+        return Requests(enough.index(True) + 1, count)
+
+    async def _is_enough(self, number: int) -> bool:
+        """Lose the reply to this request and all later ones. Return whether the change is made all the same."""
+        async with self._subject() as (subject, text):
+            subject.patience_s = APPLY_S
+            try:
+                await reply_lost(subject, self._marked(subject, number), text)
+            except TimeoutError:
+                return False
+            return await _is_made(subject, text)
+
+    async def _check(self, check: Check, first: int, requests: int) -> int:
+        """Do one check. Return whether the change was made.
+
+        A mistake must be found twice: the client that asks for the change may have trouble with its connection, too.
+
+        Args:
+            check: which one.
+            first: number of the request with which losing begins.
+            requests: how many the call needs.
+
+        Raises:
+            Broken: the client broke a rule.
+        """
+        try:
+            return await self._check_once(check, first, requests)
+        except Broken as broken:
+            await self._check_once(check, first, requests)
+            raise Unprovable(f"in one of two tries, it {broken}") from None
+
+    async def _check_once(self, check: Check, first: int, requests: int) -> int:
+        async with self._subject() as (subject, text):
+            try:
+                return await check(subject, self._marked(subject, first), text)
+            except Resent as resent:
+                if 0 < resent.marked <= requests:
+                    raise
+                # The client may have made sure that the first request had no effect, before it sent a new one.
+                raise Unprovable("after its request was lost, its change was made by other requests") from None
+
+    def _marked(self, subject: Subject, first: int) -> Invoke:
+        """Return a function that makes the change. Losing begins with this one of the requests that have its text."""
+
+        async def invoke(facet: Any, text: str) -> Any:
+            subject.proxy.mark(text, first)
+            return await self.change.invoke(facet, text)
+
+        return invoke
+
+    @asynccontextmanager
+    async def _subject(self) -> AsyncIterator[tuple[Subject, str]]:
+        """Put clients behind a proxy, and prepare the change with this text. Undo it at the end."""
+        async with self.proxies.one() as proxy, asyncio.timeout(LIMIT_S):
+            text, other = self.change.text(), self.connect(self.proxies.ip)
+            await other.open()
+            await self.change.prepare(other, text)
+
+            async def arrivals(text: str) -> int:
+                return int(await self.change.made(other, text))
+
+            try:
+                yield (
+                    Subject(
+                        proxy,
+                        lambda address: self.connect(address.partition(":")[0]),
+                        arrivals,
+                        self.look,
+                        PATIENCE_S,
+                        self.hang_s,
+                        self.settle_s,
+                    ),
+                    text,
+                )
+            finally:
+                async with asyncio.timeout(PATIENCE_S):
+                    await self.change.undo(other, text)
+                    await other.close()
+
+
+async def _all(tries: Iterable[Awaitable[T]]) -> list[T]:
+    """Return all results. If there are errors, raise the one that explains the others."""
+    found = await asyncio.gather(*tries, return_exceptions=True)
+    for kind in (Blocked, Resent, Broken, BaseException):
+        for error in found:
+            if isinstance(error, kind):
+                raise error
+    return cast(list[T], found)
+
+
+async def _is_made(subject: Subject, text: str) -> bool:
+    """Return whether other clients see a change in time."""
+    until = time.monotonic() + APPLY_S
+    while not (made := await subject.arrivals(text)) and time.monotonic() < until:
+        await asyncio.sleep(POLL_S)
+    return bool(made)
