@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kingslayer.harness.cli import check, findings, lists, maelstrom, new, output, run, serve, trial
+from kingslayer.release import VERSION
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
 
@@ -28,7 +29,7 @@ THREAD_S = 1.0
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]}, no_args_is_help=True)
-@click.version_option(package_name="kingslayer")
+@click.version_option(VERSION)
 def cli() -> None:
     """Test coordination services for consistency, on real clusters under real faults.
 

@@ -11,6 +11,9 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from kingslayer import forwarding
+from kingslayer.release import VERSION as __version__  # noqa: F401, N811
+
 if TYPE_CHECKING:
     from kingslayer.checkers import checker_for
     from kingslayer.config import RunConfig, Schedule, Step
@@ -117,3 +120,6 @@ def __getattr__(name: str) -> Any:
 def __dir__() -> list[str]:
     """Return the public names."""
     return list(__all__)
+
+
+forwarding.install()

@@ -1,0 +1,5 @@
+"""The number of this release."""
+
+from __future__ import annotations
+
+VERSION = "0.2.0"
