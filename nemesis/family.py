@@ -10,10 +10,11 @@ from typing import Any, Literal
 
 import msgspec
 
+from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.targets import Params
 from kingslayer.nodes import missing_parts
-from kingslayer.protocols import Backend, Cluster, Fault, HasUpgrades, System
+from kingslayer.protocols import CLIENT_PROCESSES, Backend, Cluster, Fault, HasUpgrades, System
 
 Hold = Literal["links", "access", "servers", "clocks", "clients"]
 
@@ -33,6 +34,7 @@ class Family:
         params: the type of a step's `params`. Unknown fields are refused.
         choose: returns random parameters. It takes every choice from its random source and has no side effects.
         build: returns the fault on a running cluster.
+        effects: what its faults may do. The history records them, and checkers excuse what they explain.
         holds: what a fault takes hold of. Two faults that hold the same thing are never active at once.
         cluster_wide: whether a fault holds it on all nodes, and not only on the nodes that it hits.
         nodes_min: the smallest cluster for this fault.
@@ -46,6 +48,7 @@ class Family:
     params: type[Params]
     choose: Callable[[Random, Sequence[str]], Params]
     build: Callable[[Cluster, Any], Fault]
+    effects: tuple[Effect, ...]
     holds: tuple[Hold, ...]
     cluster_wide: bool = False
     nodes_min: int = 1
@@ -53,13 +56,23 @@ class Family:
     why_not_in_all: str = ""
     uses: tuple[str, ...] = ()
 
+    @property
+    def needs_client_processes(self) -> bool:
+        """Whether its faults act on clients, which must then run in processes of their own."""
+        return CLIENT_PROCESSES in self.uses
+
+    @property
+    def needs_next_version(self) -> bool:
+        """Whether the system's next version must be installed before the machines start."""
+        return self.needs is HasUpgrades
+
     def why_impossible(self, backend: Backend, system: System) -> str:
         """Return why this backend and system cannot have its faults; empty if they can."""
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):
             return f"{system.name} cannot do it"
-        if self.needs is HasUpgrades and isinstance(system, HasUpgrades) and not system.next_version:
+        if self.needs_next_version and isinstance(system, HasUpgrades) and not system.next_version:
             return f"{system.version} is the newest version, and the run must start with an older one"
         return ""
 

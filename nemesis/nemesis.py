@@ -57,7 +57,7 @@ class Nemesis:
         Args:
             call: its key is the fault's number.
                 - "await" waits for a moment; the value is {"kind", "within_s", **When}.
-                - "inject" injects a fault; the value is {"kind", **params}.
+                - "inject" injects a fault; the value is {"kind", **params}, and "effects" for the history.
                 - "heal" heals the fault. It does nothing if the fault is not active.
 
         Returns:
@@ -117,7 +117,8 @@ class Nemesis:
     async def _inject(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
         if number in self._active:
             raise InternalError(f"fault {number} is active already")
-        each, params = family(value.pop("kind")), value
+        each = family(value["kind"])
+        params = {name: item for name, item in value.items() if name not in ("kind", "effects")}
         found: dict[str, Any] = {}
         if moment := self._moments.get(number):
             params = placed(params, moment.node)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from kingslayer.effects import Effect
 from kingslayer.history import FaultWindow, History
 from kingslayer.op import NEMESIS
 from kingslayer.reports import words
 
-KIND: Final = "clock"
 STEPS_MAX: Final = 500
 """So many steps of one fault are drawn at most. Of a longer one, every second or third step is drawn, and so on."""
 
@@ -33,7 +33,7 @@ def offsets(history: History, nodes: Iterable[str], end_ns: int) -> tuple[Offset
         nodes: in the order of the result.
         end_ns: the end of the history.
     """
-    faults = [fault for fault in history.faults if fault.kind == KIND]
+    faults = [fault for fault in history.faults if fault.has(Effect.SKEWS_CLOCKS)]
     every = list(nodes)
     if not faults:
         return ()
@@ -43,7 +43,7 @@ def offsets(history: History, nodes: Iterable[str], end_ns: int) -> tuple[Offset
         for node in fault.nodes_hit(every):
             planned[node] += [(fault.inject_ns, 0.0), *_line(fault, stop_ns), (stop_ns, 0.0)]
     measured: dict[str, list[tuple[int, float]]] = {node: [] for node in every}
-    for time_ns, told in _told(history):
+    for time_ns, told in _told(history, {fault.fault for fault in faults}):
         for node, offset_ms in told.items():
             if node in measured and isinstance(offset_ms, int | float):
                 measured[node].append((time_ns, float(offset_ms)))
@@ -77,11 +77,11 @@ def _number(params: Mapping[str, Any], name: str) -> float:
     return float(value) if isinstance(value, int | float) else 0.0
 
 
-def _told(history: History) -> Iterable[tuple[int, Mapping[str, Any]]]:
+def _told(history: History, faults: Collection[int]) -> Iterable[tuple[int, Mapping[str, Any]]]:
     """Yield the measured offsets with their times: after each injection, and before and after each heal."""
     began_ns: dict[Any, int] = {}  # by fault, since several may be active
     for op in history.non_client_events:
-        if op.process != NEMESIS or not isinstance(op.value, Mapping) or op.value.get("kind") != KIND:
+        if op.process != NEMESIS or not isinstance(op.value, Mapping) or op.key not in faults:
             continue
         if op.type == "invoke":
             began_ns[op.key] = op.time

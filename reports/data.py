@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.config import RunConfig, RunRecord
+from kingslayer.effects import Effect
 from kingslayer.history import FaultWindow, History
 from kingslayer.op import INITIAL
 from kingslayer.reports import text, words
@@ -29,8 +30,8 @@ from kingslayer.verdict import Summary
 TINTS: Final = 6
 """Number of colours for kinds of faults. With more kinds, colours repeat."""
 
-_FAMILIAR: Final = ("partition", "pause", "kill", "clock")
-"""Kinds of faults that have the same colour in every report."""
+_FAMILIAR: Final = (Effect.CUTS_LINKS, Effect.PAUSES, Effect.KILLS, Effect.SKEWS_CLOCKS)
+"""The first kind of fault with one of these effects has the same colour in every report."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,8 +169,13 @@ def _from_zero(history: History) -> tuple[int, History]:
 
 def tints_of(faults: Iterable[FaultWindow]) -> dict[str, int]:
     """Return the number of the colour of each kind of fault."""
-    kinds = dict.fromkeys((*_FAMILIAR, *(fault.kind for fault in faults)))
-    return {kind: at % TINTS for at, kind in enumerate(kinds)}
+    kinds = {fault.kind: fault for fault in faults}
+    tints: dict[str, int] = {}
+    for tint, effect in enumerate(_FAMILIAR):
+        if first := next((kind for kind, fault in kinds.items() if fault.has(effect)), None):
+            tints.setdefault(first, tint)
+    others = [kind for kind in kinds if kind not in tints]
+    return tints | {kind: at % TINTS for at, kind in enumerate(others, len(_FAMILIAR))}
 
 
 def _subtitle(record: RunRecord | None, history: History) -> str:

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from kingslayer.config import RunRecord
+from kingslayer.effects import Effect
 from kingslayer.history import FaultWindow, History
 from kingslayer.op import END, NEMESIS, RUN, STATUS, Op
 from kingslayer.reports import plots, words
@@ -23,7 +24,7 @@ _CLASSES_PER_DECADE: Final = 20
 _CLASSES: Final = 9 * _CLASSES_PER_DECADE
 """Latencies are counted in classes from 1 µs to 1000 s. Each is 12 % wide."""
 _RADIUS_PX: Final = 150
-_STATES: Final = {"pause": "paused", "kill": "dead", "power": "dead", "upgrade": "dead"}
+_STATES: Final = {Effect.PAUSES: "paused", Effect.KILLS: "dead"}
 
 
 class RingNode(NamedTuple):
@@ -115,7 +116,11 @@ class Live:
     def _ring(self, active: Sequence[FaultWindow]) -> str:
         names = [*self._record.nodes]
         stopped = {
-            name: _STATES[each.kind] for each in active if each.kind in _STATES for name in each.nodes_hit(names)
+            name: state
+            for each in active
+            for effect, state in _STATES.items()
+            if each.has(effect)
+            for name in each.nodes_hit(names)
         }
         nodes = []
         for at, name in enumerate(names):

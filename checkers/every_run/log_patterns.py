@@ -7,6 +7,7 @@ from collections import defaultdict
 import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.effects import Effect
 from kingslayer.history import History
 from kingslayer.op import LOG, Op
 from kingslayer.verdict import Verdict
@@ -43,7 +44,7 @@ class LogPatterns:
             HistoryError: an event is not a line of a log.
         """
         lines: dict[tuple[str, str], list[Op]] = defaultdict(list)
-        damages = [fault for fault in history.faults if fault.kind == "damage"]
+        damages = [fault for fault in history.faults if fault.has(Effect.DAMAGES_DATA)]
         for op in history.non_client_events:
             node = op.node or ""
             if op.f != LOG or any(damage.may_hit(node) for damage in damages):

@@ -9,6 +9,7 @@ import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import seconds
+from kingslayer.effects import Effect
 from kingslayer.errors import is_mistake
 from kingslayer.history import History
 from kingslayer.op import CONDITION, READY, Op
@@ -109,7 +110,7 @@ def _excuse(history: History, served: Op | None, op: Op, silence: Silence) -> st
         return "because it is no member of the cluster any more"
     if served is None:
         return f"and it had not served before the first fault either: {silence.why}"
-    if any(fault.kind == "damage" for fault in faults):
+    if any(fault.has(Effect.DAMAGES_DATA) for fault in faults):
         return "which proves nothing after damage to files"
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
     if any(condition.error is not None for condition in conditions) or not all(fault.gone for fault in faults):

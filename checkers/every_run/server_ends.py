@@ -11,6 +11,7 @@ import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import how_ended, seconds
+from kingslayer.effects import Effect
 from kingslayer.history import History
 from kingslayer.op import ENDED, FINAL, RUN, Op
 from kingslayer.stalls import stalls
@@ -80,7 +81,7 @@ def _loops(history: History) -> Iterator[Finding]:
     final = next((op for op in events if (op.process, op.f, op.type) == (RUN, FINAL, "invoke")), None)
     if final is None or not isinstance(final.value, dict) or final.value.get("late"):
         return
-    if any(fault.kind == "damage" or not fault.gone for fault in history.faults):
+    if any(fault.has(Effect.DAMAGES_DATA) or not fault.gone for fault in history.faults):
         return
     quiet_ns = max([final.time, *(stall.end_ns for stall in stalls(history))])
     crashes = defaultdict(list)

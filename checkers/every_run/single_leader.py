@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from kingslayer.checkers.elections.terms import two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.words import seconds
+from kingslayer.effects import Effect
 from kingslayer.history import FaultWindow, History
 from kingslayer.leaders import Status, of_nodes, statuses
 from kingslayer.verdict import Verdict
-
-KEEP_MEMORY: Final = frozenset({"partition", "pause", "admin"})
-"""The faults that never restart a server. After any other one a node may have lost what was not on its disk."""
 
 
 class SingleLeader:
@@ -56,7 +53,7 @@ def _went_back(told: Sequence[Status], faults: Sequence[FaultWindow]) -> Iterato
     for status in told:
         by_node[status.node].append(status)
     for node, reported in by_node.items():
-        restarts = [fault for fault in faults if fault.kind not in KEEP_MEMORY and fault.may_hit(node)]
+        restarts = [fault for fault in faults if fault.has(Effect.RESTARTS) and fault.may_hit(node)]
         highest = reported[0]
         for status in reported:
             if _any_between(restarts, highest, status) or (status.term or 0) >= (highest.term or 0):

@@ -8,17 +8,14 @@ from typing import Final
 
 import numpy as np
 
-from kingslayer.checkers.every_run.single_leader import KEEP_MEMORY
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.membership.bounds import FOREVER, Bounds, Contradiction, Member, Reason, ViewBounds
 from kingslayer.checkers.membership.operations import MemberHistory, View, by_name, place
 from kingslayer.checkers.membership.words import call_of, name_of, proof
+from kingslayer.effects import Effect
 
 MAX_NAMED: Final = 4
 """A finding names so many other operations that prove it."""
-
-CHANGE_MEMBERS: Final = ("membership", "damage")
-"""These faults remove a node, and add it again as a new member."""
 
 _BEFORE: Final = -1
 """The place of what was before the first event."""
@@ -97,7 +94,7 @@ class _FirstBounds:
     def __init__(self, members: MemberHistory, lists: _Lists) -> None:
         self._members = members
         self._lists = lists
-        self._faults = [fault for fault in members.history.faults if fault.kind in CHANGE_MEMBERS]
+        self._faults = [fault for fault in members.history.faults if fault.has(Effect.REPLACES_NODE)]
         begins = [fault.inject_ns for fault in self._faults]
         self._since = place(members.history, min(begins)) if begins else FOREVER
         self._joins, self._leaves = by_name(members.joins), by_name(members.leaves)
@@ -148,7 +145,7 @@ class _FirstBounds:
 def _alive_until(members: MemberHistory) -> dict[str, int]:
     """Return for each node the place until which its first server certainly kept its memory."""
     history = members.history
-    restarts = [fault for fault in history.faults if fault.kind not in KEEP_MEMORY]
+    restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
     begins = {node: [fault.inject_ns for fault in restarts if fault.may_hit(node)] for node in members.nodes}
     return {node: place(history, min(times)) if times else FOREVER for node, times in begins.items()}
 

@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from kingslayer.checkers._kernels import deliveries as kernel
 from kingslayer.checkers.watches.deliveries import Deliveries
+from kingslayer.effects import Effect
 from kingslayer.facets import FROM_NOW
 from kingslayer.history import History, Operation
 from kingslayer.op import INJECT, freeze
@@ -125,8 +126,8 @@ def read(history: History) -> WatchHistory:
 
 
 def _compactions_by_faults(history: History) -> Iterator[tuple[int, int]]:
-    """Yield those of the fault `admin`. If it was not verified, it may have compacted anything."""
-    faults = {fault.fault: fault.params for fault in history.faults if fault.kind == "admin"}
+    """Yield the compactions by faults. If a fault was not verified, it may have compacted anything."""
+    faults = {fault.fault: fault.params for fault in history.faults if fault.has(Effect.COMPACTS)}
     for op in history.non_client_events if faults else ():
         if (op.f, op.type) == (INJECT, "invoke") and op.key in faults:
             params = faults[op.key]

@@ -152,6 +152,7 @@ FAMILY = Family(
     params=AccessParams,
     choose=choose,
     build=Access,
+    effects=(),
     holds=("access",),
     uses=("packets", "probes"),
 )

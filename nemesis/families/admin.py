@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Any, Final, Literal, get_args
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError, OpError
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import LOGS
@@ -80,6 +81,7 @@ FAMILY = Family(
     params=AdminParams,
     choose=choose,
     build=Admin,
+    effects=(Effect.COMPACTS,),
     holds=("servers", "links", "access"),  # the cluster must be able to do it
     cluster_wide=True,
     nodes_min=2,

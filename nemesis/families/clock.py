@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal, Protocol
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis import measure
 from kingslayer.nemesis.family import Family, log_uniform
@@ -249,6 +250,7 @@ FAMILY = Family(
     params=ClockParams,
     choose=choose,
     build=Skew,
+    effects=(Effect.SKEWS_CLOCKS,),
     holds=("clocks",),
     uses=("clock",),
 )

@@ -18,6 +18,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.families.membership import Membership, MembershipParams
 from kingslayer.nemesis.families.membership import choose as choose_member
@@ -120,6 +121,7 @@ FAMILY = Family(
     params=DamageParams,
     choose=choose,
     build=Damage,
+    effects=(Effect.RESTARTS, Effect.REPLACES_NODE, Effect.DAMAGES_DATA),
     holds=("servers", "links"),  # the heal changes the members
     cluster_wide=True,
     nodes_min=3,

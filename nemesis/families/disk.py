@@ -10,6 +10,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from kingslayer.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import every, require_running, restart_dead, signal_servers, until, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
@@ -124,6 +125,7 @@ FAMILY = Family(
     params=DiskParams,
     choose=choose,
     build=Disk,
+    effects=(Effect.RESTARTS,),
     holds=("servers",),  # a server may die of it
     uses=("disk", "flush_delay"),
 )

@@ -86,6 +86,7 @@ FAMILY = Family(
     params=FreezeParams,
     choose=choose,
     build=Freeze,
+    effects=(),
     holds=("clients",),
     cluster_wide=True,
     uses=(CLIENT_PROCESSES,),

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
+from kingslayer.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import require_running, restart_dead, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
@@ -48,5 +49,6 @@ FAMILY = Family(
     params=KillParams,
     choose=choose,
     build=Kill,
+    effects=(Effect.RESTARTS, Effect.KILLS),
     holds=("servers",),
 )

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import LOGS, until, wait_states
@@ -95,6 +96,7 @@ FAMILY = Family(
     params=MembershipParams,
     choose=choose,
     build=Membership,
+    effects=(Effect.RESTARTS, Effect.REPLACES_NODE),
     holds=("servers", "links", "access"),  # the other nodes must run, and must hear each other and the harness
     cluster_wide=True,
     nodes_min=3,

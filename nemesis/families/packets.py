@@ -108,6 +108,7 @@ FAMILY = Family(
     params=PacketsParams,
     choose=choose,
     build=Packets,
+    effects=(),
     holds=("links",),
     cluster_wide=True,
     nodes_min=2,

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence, Set
 from random import Random
 from typing import Any, Literal, TypeVar
 
+from kingslayer.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.grudge import Grudge, Shape, grudge, possible_shapes
 from kingslayer.nemesis.measure import every, until
@@ -144,6 +145,7 @@ FAMILY = Family(
     params=PartitionParams,
     choose=choose,
     build=Partition,
+    effects=(Effect.CUTS_LINKS,),
     holds=("links",),
     cluster_wide=True,
     nodes_min=2,

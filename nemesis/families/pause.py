@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
+from kingslayer.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
@@ -49,5 +50,6 @@ FAMILY = Family(
     params=PauseParams,
     choose=choose,
     build=Pause,
+    effects=(Effect.PAUSES,),
     holds=("servers",),
 )

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import every, require_running, restart_dead, wait_states
@@ -67,6 +68,7 @@ FAMILY = Family(
     params=PowerParams,
     choose=choose,
     build=Power,
+    effects=(Effect.RESTARTS, Effect.KILLS),
     holds=("servers",),
     uses=("disk",),
 )

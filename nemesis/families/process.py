@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import (
@@ -228,6 +229,7 @@ FAMILY = Family(
     params=ProcessParams,
     choose=choose,
     build=Process,
+    effects=(Effect.RESTARTS,),
     holds=("servers",),
     uses=("cpu", "memory"),
 )

@@ -12,6 +12,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final, Literal
 
+from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import LOGS, restart_dead, signal_servers, until, wait_states
@@ -95,6 +96,7 @@ FAMILY = Family(
     params=UpgradeParams,
     choose=choose,
     build=Upgrade,
+    effects=(Effect.RESTARTS, Effect.KILLS),
     holds=("servers", "links", "access"),  # the new server must be able to serve
     cluster_wide=True,
     needs=HasUpgrades,

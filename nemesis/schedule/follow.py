@@ -78,7 +78,7 @@ class _FaultProgress:
         if step.when:
             self._heal_s = now_s + step.when.lasts_s
         self.state = "injecting"
-        return Call(INJECT, step.fault, value | step.params)
+        return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
 
     def ended(self, outcome: EventType) -> None:
         """Take the outcome of the call that `call` returned."""

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels.scan import COMPILED
 from kingslayer.columns import FAIL, INFO, NEVER, OK, Columns, pair
+from kingslayer.effects import Effect, effects_by_name
 from kingslayer.errors import HistoryError
 from kingslayer.lines import LazyEvents, decoded, is_complete, scanned, without_collections
 from kingslayer.op import AWAIT, HEAL, INITIAL, INJECT, NEMESIS, EventType, Op
@@ -51,6 +52,7 @@ class FaultWindow:
         verified: the fault was measured to take effect, and to end after its heal.
         gone: it was measured to have ended, whether or not it had taken effect.
         error: why it was not verified.
+        effects: the values of Effect that its family declared. None if the history does not record them.
     """
 
     fault: int
@@ -63,6 +65,11 @@ class FaultWindow:
     verified: bool = False
     gone: bool = False
     error: str | None = None
+    effects: frozenset[str] | None = None
+
+    def has(self, effect: Effect) -> bool:
+        """Return whether the fault may have had this effect."""
+        return effect in (effects_by_name(self.kind) if self.effects is None else self.effects)
 
     def links(self, name: str) -> dict[str, frozenset[str]]:
         """Return for each node the nodes from which it hears nothing ("unheard"), or hears badly ("links")."""
@@ -377,9 +384,11 @@ def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:
 
 
 def _injected(known: FaultWindow | None, op: Op) -> FaultWindow:
-    params = {name: item for name, item in (op.value or {}).items() if name != "kind"}
+    params = {name: item for name, item in (op.value or {}).items() if name not in ("kind", "effects")}
     if known is None:
-        return FaultWindow(fault=op.key, kind=op.value["kind"], params=params, inject_ns=op.time)
+        told = op.value.get("effects")
+        effects = frozenset(map(str, told)) if isinstance(told, list | tuple) else None
+        return FaultWindow(fault=op.key, kind=op.value["kind"], params=params, inject_ns=op.time, effects=effects)
     return replace(known, params=known.params | params, active_ns=op.time if op.type == "ok" else None, error=op.error)
 
 

@@ -1,0 +1,49 @@
+"""What a fault may do to a cluster. A family declares it, the history records it, and checkers and reports read it."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+
+class Effect(StrEnum):
+    """Something that a fault may do. A checker excuses what the effect explains, so a family declares all it may have.
+
+    Attributes:
+        RESTARTS: a server may end and start again, so it may forget what is not on its disk.
+        REPLACES_NODE: a node leaves the cluster, and comes back as a new member with an empty disk.
+        DAMAGES_DATA: a server's files are changed, so it may refuse to start.
+        COMPACTS: old revisions may be dropped, so a watch from the past may be refused.
+        KILLS: the servers are down while the fault is active.
+        PAUSES: the servers are stopped while the fault is active, and keep their memory.
+        CUTS_LINKS: some nodes do not hear others.
+        SKEWS_CLOCKS: servers see a wrong time.
+    """
+
+    RESTARTS = "restarts"
+    REPLACES_NODE = "replaces-node"
+    DAMAGES_DATA = "damages-data"
+    COMPACTS = "compacts"
+    KILLS = "kills"
+    PAUSES = "pauses"
+    CUTS_LINKS = "cuts-links"
+    SKEWS_CLOCKS = "skews-clocks"
+
+
+_UNRECORDED: Final = {
+    "admin": (Effect.COMPACTS,),
+    "clock": (Effect.RESTARTS, Effect.SKEWS_CLOCKS),
+    "damage": (Effect.RESTARTS, Effect.REPLACES_NODE, Effect.DAMAGES_DATA),
+    "kill": (Effect.RESTARTS, Effect.KILLS),
+    "membership": (Effect.RESTARTS, Effect.REPLACES_NODE),
+    "partition": (Effect.CUTS_LINKS,),
+    "pause": (Effect.PAUSES,),
+    "power": (Effect.RESTARTS, Effect.KILLS),
+    "upgrade": (Effect.RESTARTS, Effect.KILLS),
+}
+"""For histories that record no effects, as those before version 0.2.0. A new family needs no entry."""
+
+
+def effects_by_name(kind: str) -> frozenset[str]:
+    """Return the effects of a fault whose history records none. A fault of an unknown kind may restart servers."""
+    return frozenset(_UNRECORDED.get(kind, (Effect.RESTARTS,)))
