@@ -15,6 +15,7 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MOMENTS
 from kingslayer.nemesis.schedule.overlap import conflict_of_steps
 from kingslayer.nemesis.targets import MOMENT, placed
+from kingslayer.settings_files import read_json
 
 
 class _Step(Step, frozen=True, forbid_unknown_fields=True):
@@ -38,12 +39,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
     Raises:
         UsageError: the file cannot be read, or a step is not possible. The message names the file and the mistake.
     """
-    try:
-        schedule = msgspec.json.decode(path.read_bytes(), type=_Schedule)
-    except OSError as error:
-        raise UsageError(f"{path}: {error.strerror}", "give the schedule.json of a stored run") from error
-    except msgspec.DecodeError as error:
-        raise UsageError(f"{path}: not a schedule: {error}", "docs/reference.md shows the format") from error
+    schedule = read_json(path, _Schedule, "give the schedule.json of a stored run; docs/reference.md shows the format")
     steps = sorted(schedule.steps, key=lambda step: step.start_s)
     if len({step.fault for step in steps}) < len(steps):
         raise UsageError(f"{path}: two steps have the same fault number", "number the faults 0, 1, 2, …")

@@ -6,9 +6,6 @@ other.
 
 from __future__ import annotations
 
-import math
-import re
-import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
@@ -23,6 +20,7 @@ from kingslayer.nemesis.schedule.file import check
 from kingslayer.nemesis.schedule.overlap import conflict_of_steps
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.targets import MOMENT, Target, TargetParams, pick_nodes, sizes
+from kingslayer.settings_files import read_toml
 
 SUFFIX: Final = ".toml"
 ALL: Final = "all"
@@ -98,45 +96,13 @@ def read(
 
 
 def _parsed(path: Path) -> _File:
-    try:
-        text = path.read_text(encoding="utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else str(error)
-        raise UsageError(
-            f"{path}: {reason}", "--nemesis takes names of faults, or a file in the schedule language"
-        ) from error
-    try:
-        read = tomllib.loads(text)
-        if wrong := _not_finite(read):
-            raise UsageError(f"{path}: {wrong} is not a finite number", HINT)
-        tables = msgspec.convert(read, _File)
-    except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path}: not TOML: {error}", HINT) from error
-    except msgspec.ValidationError as error:
-        raise UsageError(f"{path}: {_in_words(str(error))}", HINT) from error
+    if not path.exists():
+        hint = "--nemesis takes names of faults, or a file in the schedule language"
+        raise UsageError(f"{path}: No such file or directory", hint)
+    tables = read_toml(path, _File, HINT)
     if not tables.phase and not tables.fault:
         raise UsageError(f"{path}: the file has neither a [[phase]] nor a [[fault]]", HINT)
     return tables
-
-
-def _not_finite(value: Any, name: str = "") -> str:
-    """Return the name of a number in a TOML value that is nan or inf; empty if there is none."""
-    if isinstance(value, dict):
-        return next((found for key, item in value.items() if (found := _not_finite(item, key))), "")
-    if isinstance(value, list):
-        return next((found for item in value if (found := _not_finite(item, name))), "")
-    return name if isinstance(value, float) and not math.isfinite(value) else ""
-
-
-def _in_words(message: str) -> str:
-    """Turn msgspec's "… - at `$.phase[1].interval`" into "[[phase]] 2, interval: …"."""
-    what, _, where = message.partition(" - at ")
-    found = re.match(r"`\$\.(\w+)(?:\[(\d+|\.\.\.)\])?\.?(.*?)`", where)
-    if found is None:
-        return what
-    table, number, key = found.groups()
-    place = f"[[{table}]] {int(number) + 1}" if number and number.isdigit() else table
-    return f"{place}, {key}: {what}" if key else f"{place}: {what}"
 
 
 def _phases(

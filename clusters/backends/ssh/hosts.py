@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import tomllib
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from kingslayer.errors import UsageError
+from kingslayer.settings_files import read_toml
 
 SUFFIX: Final = ".toml"
 HINT: Final = "start each host with a line [[host]]; its keys are name, user, port, key, jump and ip"
@@ -71,13 +71,11 @@ def parse_host(word: str) -> Host:
 
 
 def _read_file(path: Path) -> list[Host]:
+    if not path.exists():
+        raise UsageError(f"{path}: No such file or directory", "give a file with hosts, or their names: --hosts a,b,c")
+    shared = read_toml(path, dict[str, Any], HINT)  # what stands above the first [[host]] holds for all of them
     try:
-        shared = tomllib.loads(path.read_text())  # what stands above the first [[host]] holds for all of them
         hosts = msgspec.convert(shared.pop("host", []), list[dict[str, Any]])
         return [msgspec.convert(shared | host, Host) for host in hosts]
-    except OSError as error:
-        raise UsageError(
-            f"{path}: {error.strerror}", "give a file with hosts, or their names: --hosts a,b,c"
-        ) from error
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
+    except msgspec.ValidationError as error:
         raise UsageError(f"{path}: {error}", HINT) from error

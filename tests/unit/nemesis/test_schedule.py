@@ -139,5 +139,5 @@ def test_what_is_no_schedule_is_refused(tmp_path: Path, text: str) -> None:
     with pytest.raises(UsageError, match=r"mine\.json: No such file"):
         load(path, NODES)
     path.write_text(text)
-    with pytest.raises(UsageError, match=r"mine\.json: not a schedule"):
+    with pytest.raises(UsageError, match=r"mine\.json: (not JSON|Expected|Object contains unknown field)"):
         load(path, NODES)

@@ -1,0 +1,95 @@
+"""Text and settings files are read as people save them, and refused clearly past a limit."""
+
+import bz2
+import codecs
+import gzip
+import lzma
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kingslayer.errors import UsageError
+from kingslayer.settings_files import read_json, read_toml
+from kingslayer.text_files import read_text, read_utf8
+
+TEXT = 'name = "Zo\u00eb \U0001f600"\nnodes = 3\n'
+SAVED = {
+    "utf-8": TEXT.encode(),
+    "mark": TEXT.encode("utf-8-sig"),
+    "joined files": b"".join(line.encode("utf-8-sig") for line in TEXT.splitlines(keepends=True)),
+    "PowerShell": TEXT.replace("\n", "\r\n").encode("utf-16"),
+    "utf-16-be": codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
+    "utf-16-le without a mark": TEXT.encode("utf-16-le"),
+    "utf-16-be without a mark": TEXT.encode("utf-16-be"),
+    "utf-32": TEXT.encode("utf-32"),
+    "carriage returns": TEXT.replace("\n", "\r").encode(),
+    "gzip": gzip.compress(TEXT.encode("utf-16")),
+    "bzip2": bz2.compress(TEXT.encode()),
+    "xz": lzma.compress(TEXT.encode(), preset=0),
+}
+
+
+@pytest.mark.parametrize("form", SAVED)
+def test_each_form_gives_the_same_text(tmp_path, form):
+    """Encoding, compression and line ends do not change the text."""
+    (tmp_path / "file").write_bytes(SAVED[form])
+    assert read_text(tmp_path / "file") == TEXT
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (SAVED["gzip"][:-12], "the compressed file is damaged"),
+        (SAVED["xz"][:20] + b"x" * 40, "the compressed file is damaged"),
+        (SAVED["PowerShell"][:-1], "it begins as UTF-16, but byte"),
+        (b"a = 1\n# caf\xe9\n", ":2:6: not UTF-8"),
+        (b"PK\x03\x04", "a zip archive"),
+        (b"a = " + b"[" * 2000 + b"]" * 2000, "more than 100 levels"),
+        (b"a" + b".a" * 150 + b" = 1", "more than 100 levels"),
+        (b"a = " + b"9" * 5000, "more than 4,000 digits"),
+        (b"a = 0x" + b"f" * 5000, "more than 4,000 digits"),
+        (b"a = 1e999", "a is not a finite number"),
+        ("a = \u201cb\u201d".encode(), "typographic character U\\+201C"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_bad_file_is_refused_with_its_reason(tmp_path, data, reason):
+    """A damaged file, or one past a limit, is a usage error that says why."""
+    (tmp_path / "file").write_bytes(data)
+    with pytest.raises(UsageError, match=reason):
+        read_toml(tmp_path / "file", dict[str, Any])
+
+
+def test_a_repeated_member_is_refused(tmp_path):
+    """JSON does not drop one of two members with the same name."""
+    (tmp_path / "file").write_text('{"a": 1, "a": 2}')
+    with pytest.raises(UsageError, match='"a" twice'):
+        read_json(tmp_path / "file", dict[str, Any])
+
+
+def test_the_limit_holds_after_decompression_and_for_devices(tmp_path):
+    """No more than the limit is read, whatever the file is."""
+    (tmp_path / "plain").write_bytes(b"x" * 2048)
+    (tmp_path / "packed").write_bytes(gzip.compress(b"x" * 2048))
+    assert len(read_utf8(tmp_path / "packed", 2048, UsageError)) == 2048
+    for path in (tmp_path / "plain", tmp_path / "packed", Path("/dev/urandom")):
+        with pytest.raises(UsageError, match="larger than the limit of 1 KiB"):
+            read_utf8(path, 1024, UsageError)
+    with pytest.raises(UsageError, match="zero bytes"):
+        read_text(Path("/dev/zero"))
+
+
+@given(st.sampled_from([*SAVED.values(), b'{"a": [1, "\\ud83d\\ude00"]}']), st.integers(0, 60), st.binary(max_size=3))
+def test_any_damage_gives_content_or_a_refusal(tmp_path_factory, data, at, other):
+    """A damaged file of settings is read, or refused with a message that names it."""
+    path = tmp_path_factory.getbasetemp() / "damaged-settings"
+    path.write_bytes(data[:at] + other + data[at + 2 :])
+    for read in (read_toml, read_json):
+        try:
+            said = f"{path} has {read(path, dict[str, Any])}"
+        except UsageError as error:
+            said = error.message
+        assert said.startswith(str(path))
