@@ -152,7 +152,7 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     found = disk.recovered
     dropped = f", and dropped {found.torn} bytes that a power cut had torn" if found.torn else ""
     log(f"node {number} of {arguments.cluster!r}: read {len(found.saved.entries)} entries{dropped}")
-    random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (time-outs, not secrets)
+    random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (timeouts, not secrets)
     replica = bug.replica(number, founded(founders), found.saved, random, Timing(), parts, arguments.entries)
     identity = Identity(arguments.cluster, number, address, ",".join(founders), arguments.secret)
     node = Node(replica, disk, identity, arguments.secret, log)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kingslayer.coordinator.machine.outcome import DONE, NEVER_HAPPENED
 
-PATIENCE_S: Final = 30.0
+JOIN_TIMEOUT_S: Final = 30.0
 ANSWER_S: Final = 10.0
 RETRY_S: Final = 0.1
 
@@ -29,7 +29,7 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
         NotAddedError: it is not possible, or nobody knows whether it happened.
     """
     loop = asyncio.get_running_loop()
-    end = loop.time() + PATIENCE_S
+    end = loop.time() + JOIN_TIMEOUT_S
     while True:
         try:
             status, answer = await _ask(member, json.dumps({"address": address}), secret)

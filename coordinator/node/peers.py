@@ -29,7 +29,7 @@ from kingslayer.coordinator.raft.messages import Append, Install
 VERSION: Final = 4
 CONNECT_S: Final = 0.5
 RETRY_S: Final = 0.1
-SILENCE_MS: Final = 1000
+ACK_TIMEOUT_MS: Final = 1000
 """A connection is dropped if the other side confirms nothing for so long, as behind a partition."""
 WAITING_BYTES_MAX: Final = 16 << 20
 HELLO_BYTES_MAX: Final = 16 << 10
@@ -157,7 +157,7 @@ class _Link:
             async with asyncio.timeout(CONNECT_S):
                 transport, sender = await asyncio.get_running_loop().create_connection(self._sender, ip, int(port))
             connection = transport.get_extra_info("socket")
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
             transport.write(self._hello)
             self.connected = sender
             await sender.lost.wait()

@@ -27,9 +27,9 @@ from kingslayer.coordinator.raft.contract import Effects, Role, Saved, Timing, V
 from kingslayer.coordinator.raft.members import Configuration, decode
 from kingslayer.coordinator.raft.messages import Entry, Message, Snapshot
 
-PATIENCE_TICKS: Final = 250
+REQUEST_TIMEOUT_TICKS: Final = 250
 EXPIRY_TICKS: Final = 10
-"""Ticks between two searches for requests that have waited longer than PATIENCE_TICKS."""
+"""Ticks between two searches for requests that have waited longer than REQUEST_TIMEOUT_TICKS."""
 ENTRIES_MAX: Final = 20_000
 _JSON: Final = json.JSONDecoder()
 
@@ -76,7 +76,7 @@ class Replica:
         me: the number of this node.
         first: the members of a new cluster; none if this node joins one that runs.
         saved: what was on its disk.
-        random: for time-outs, and for the numbers of requests.
+        random: for timeouts, and for the numbers of requests.
         timing: of Raft.
         parts: the classes that it consists of.
         entries_max: the log is shortened when it has more entries than this.
@@ -135,12 +135,12 @@ class Replica:
     def write(self, client: Hashable, command: Sequence[Any]) -> None:
         """Take a client's write: a command for the State."""
         self.health.requests += 1
-        self._writes.add(client, command, self._ticks + PATIENCE_TICKS)
+        self._writes.add(client, command, self._ticks + REQUEST_TIMEOUT_TICKS)
 
     def read(self, client: Hashable, query: Query) -> None:
         """Take a client's linearizable read."""
         self.health.requests += 1
-        self._reads.add(client, query, self._ticks + PATIENCE_TICKS)
+        self._reads.add(client, query, self._ticks + REQUEST_TIMEOUT_TICKS)
 
     def receive(self, source: int, message: Message | RequestMessage) -> None:
         """Handle a message from another node."""

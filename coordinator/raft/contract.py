@@ -15,7 +15,7 @@ class Role(Enum):
     """What a node does at the moment. The values are those of the node's status."""
 
     FOLLOWER = "follower"
-    TRIAL_CANDIDATE = "pre-candidate"
+    PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
     LEADER = "leader"
 
@@ -25,7 +25,7 @@ class Timing(NamedTuple):
 
     Attributes:
         heartbeat: between two heartbeats of a leader.
-        election: a follower waits at least so long for its leader, and less than twice as long.
+        election: the election timeout. A follower waits at least so long for its leader, and less than twice as long.
     """
 
     heartbeat: int = 3

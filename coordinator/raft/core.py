@@ -35,7 +35,7 @@ class Raft:
         me: its number.
         first: the members before the first entry of the log: none if this node joins a cluster that runs.
         saved: what was on its disk.
-        random: for its time-outs.
+        random: for its timeouts.
         timing: the same on all nodes.
         log_type, members_type, votes_type, replication_type, reads_type: the classes of its parts. A deliberate bug
             replaces one.
@@ -72,8 +72,8 @@ class Raft:
         self._successor: int | None = None
         self._request: VoteRequest | None = None
         # A node that just started may ask early for votes: nobody who has a leader gives one.
-        self._silence = 0
-        self._patience = random.randrange(timing.heartbeat, timing.election)
+        self._ticks_since_heartbeat = 0
+        self._election_timeout = random.randrange(timing.heartbeat, timing.election)
         self._stored = Stored(self.log.last)
         self._saved = saved.vote
         self._has_new_snapshot = False
@@ -86,12 +86,12 @@ class Raft:
 
     def tick(self) -> None:
         """Let time pass."""
-        self._silence += 1
+        self._ticks_since_heartbeat += 1
         if self.role is Role.LEADER:
             self._tick_leader()
-        elif self._silence >= self._patience and self.members.may_lead:
-            self._ask_for_votes(is_trial=True)
-        elif self._request is not None and self._silence % self._timing.heartbeat == 0:
+        elif self._ticks_since_heartbeat >= self._election_timeout and self.members.may_lead:
+            self._ask_for_votes(is_pre_vote=True)
+        elif self._request is not None and self._ticks_since_heartbeat % self._timing.heartbeat == 0:
             self._send_requests(self._request)
 
     def step(self, source: int, message: Message) -> None:
@@ -107,7 +107,7 @@ class Raft:
         elif type(message) is VoteReply:
             self._on_vote(source, message)
         elif message.term == self.term and self.role is Role.FOLLOWER and self.members.may_lead:
-            self._ask_for_votes(is_trial=False, is_transfer=True)
+            self._ask_for_votes(is_pre_vote=False, is_transfer=True)
 
     def propose(self, data: bytes) -> int | None:
         """Add an entry to the log. Return its index; None if this node does not lead, or hands its leadership over."""
@@ -161,7 +161,7 @@ class Raft:
         """Hand the leadership over to the follower with the longest log (§3.10)."""
         if self._can_add:
             self._successor = self._replication.most_advanced()
-            self._silence = 0
+            self._ticks_since_heartbeat = 0
             self._finish_hand_over()
 
     def take(self) -> Effects:
@@ -203,18 +203,18 @@ class Raft:
 
     # Elections
 
-    def _ask_for_votes(self, *, is_trial: bool, is_transfer: bool = False) -> None:
-        """Become a candidate (§3.4); first on trial, which disturbs nobody who has a leader (§9.6)."""
-        self.follow(self.term if is_trial else self.term + 1, None)
-        self.role = Role.TRIAL_CANDIDATE if is_trial else Role.CANDIDATE
-        if not is_trial:
+    def _ask_for_votes(self, *, is_pre_vote: bool, is_transfer: bool = False) -> None:
+        """Become a candidate (§3.4); first in a pre-vote, which disturbs nobody who has a leader (§9.6)."""
+        self.follow(self.term if is_pre_vote else self.term + 1, None)
+        self.role = Role.PRE_CANDIDATE if is_pre_vote else Role.CANDIDATE
+        if not is_pre_vote:
             self._votes.voted_for = self.me
         self._request = VoteRequest(
-            self.term + is_trial, self.log.last, self.log.last_term, is_trial=is_trial, is_transfer=is_transfer
+            self.term + is_pre_vote, self.log.last, self.log.last_term, is_pre_vote=is_pre_vote, is_transfer=is_transfer
         )
         self._votes.start_count(len(self.members.now.voters) // 2 + 1)
         self._send_requests(self._request)
-        if is_trial:
+        if is_pre_vote:
             self._count_vote(self.me)
 
     def _send_requests(self, request: VoteRequest) -> None:
@@ -224,13 +224,13 @@ class Raft:
             for member in self.members.others
             if self.members.has_vote(member) and not self._votes.has_voted(member)
         ]
-        (self._now if request.is_trial else self._promises).extend((member, request) for member in waiting)
+        (self._now if request.is_pre_vote else self._promises).extend((member, request) for member in waiting)
 
     def _on_vote_request(self, source: int, request: VoteRequest) -> None:
         """Vote for a candidate, or refuse and name the own term: a candidate that is behind must learn it."""
         is_granted = False
         if request.is_transfer or not self._has_leader:
-            if request.is_trial:
+            if request.is_pre_vote:
                 is_granted = request.term > self.term and self._votes.is_up_to_date(request, self.log)
             else:
                 if request.term > self.term:
@@ -238,29 +238,31 @@ class Raft:
                 is_granted = request.term == self.term and self._votes.may_get_vote(source, request, self.log)
                 if is_granted:
                     self._votes.voted_for = source
-                    self._silence = 0
+                    self._ticks_since_heartbeat = 0
         term = request.term if is_granted else self.term
-        reply = VoteReply(term, is_granted=is_granted, is_trial=request.is_trial)
-        (self._now if request.is_trial else self._promises).append((source, reply))
+        reply = VoteReply(term, is_granted=is_granted, is_pre_vote=request.is_pre_vote)
+        (self._now if request.is_pre_vote else self._promises).append((source, reply))
 
     def _on_vote(self, source: int, reply: VoteReply) -> None:
         request = self._request
-        if reply.is_granted and request and (reply.term, reply.is_trial) == (request.term, request.is_trial):
+        if reply.is_granted and request and (reply.term, reply.is_pre_vote) == (request.term, request.is_pre_vote):
             self._count_vote(source)
 
     def _count_vote(self, voter: int) -> None:
         if self.members.has_vote(voter):
             self._votes.count(voter)
         if self._votes.is_majority:
-            if self.role is Role.TRIAL_CANDIDATE:
-                self._ask_for_votes(is_trial=False)
+            if self.role is Role.PRE_CANDIDATE:
+                self._ask_for_votes(is_pre_vote=False)
             elif self.role is Role.CANDIDATE:
                 self._lead()
 
     @property
     def _has_leader(self) -> bool:
-        """Whether a leader was heard within the shortest time-out. Then nobody else gets a vote (§4.2.3)."""
-        return self.role is Role.LEADER or (self.leader is not None and self._silence < self._timing.election)
+        """Whether a leader was heard within the shortest timeout. Then nobody else gets a vote (§4.2.3)."""
+        return self.role is Role.LEADER or (
+            self.leader is not None and self._ticks_since_heartbeat < self._timing.election
+        )
 
     def follow(self, term: int, leader: int | None) -> None:
         """Become a follower, of a leader or of nobody yet."""
@@ -270,8 +272,8 @@ class Raft:
         self.role = Role.FOLLOWER
         self.leader = leader
         self._request = self._successor = None
-        self._silence = 0
-        self._patience = self._random.randrange(self._timing.election, 2 * self._timing.election)
+        self._ticks_since_heartbeat = 0
+        self._election_timeout = self._random.randrange(self._timing.election, 2 * self._timing.election)
 
     # Leading
 
@@ -280,7 +282,7 @@ class Raft:
         self.role = Role.LEADER
         self.leader = self.me
         self._request = None
-        self._silence = 0
+        self._ticks_since_heartbeat = 0
         self._replication = self._replication_type(self.me, self.term, self.log, self.members.now)
         self._reads = self._reads_type()
         self._replication.nodes[self.me].accepted(self._stored.last)
@@ -302,16 +304,16 @@ class Raft:
         return entry.index
 
     def _tick_leader(self) -> None:
-        if self._silence % self._timing.heartbeat == 0:
+        if self._ticks_since_heartbeat % self._timing.heartbeat == 0:
             self._send_heartbeats(self._replication.idle(self.members.others))
-        if self._silence % (self._timing.election // 3) == 0:
+        if self._ticks_since_heartbeat % (self._timing.election // 3) == 0:
             for member in self.members.others:
                 self._replication.nodes[member].resend_lost()
             if (joined := self._replication.caught_up()) is not None:
                 self.change_members(("promote", joined))
-        if self._silence >= self._timing.election:
+        if self._ticks_since_heartbeat >= self._timing.election:
             self._successor = None  # whoever should have taken over did not
-            self._silence = 0
+            self._ticks_since_heartbeat = 0
             self._replication.nodes[self.me].was_heard = True
             if not self._replication.heard_from_majority():
                 self.follow(self.term, None)  # somebody else may lead by now (§6.2)
@@ -355,7 +357,7 @@ class Raft:
             self._now.append((source, AppendReply(self.term, 0, 0, 0, 0)))
             return
         if source == self.leader and message.term == self.term:
-            self._silence = 0
+            self._ticks_since_heartbeat = 0
         else:
             self.follow(message.term, source)
         if isinstance(message, Append):

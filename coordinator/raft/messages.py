@@ -49,14 +49,14 @@ class VoteRequest(NamedTuple):
     Attributes:
         term: the term in which it wants to lead.
         last_index, last_term: of the last entry in its log.
-        is_trial: it only asks whether it would get the vote, and is still in the term before (§9.6).
+        is_pre_vote: it only asks whether it would get the vote, and is still in the term before (§9.6).
         is_transfer: the leader itself asked this node to take over (§3.10).
     """
 
     term: int
     last_index: int
     last_term: int
-    is_trial: bool
+    is_pre_vote: bool
     is_transfer: bool
 
 
@@ -66,12 +66,12 @@ class VoteReply(NamedTuple):
     Attributes:
         term: of the request if the vote is granted; otherwise of the node that refuses.
         is_granted: whether the candidate gets the vote.
-        is_trial: whether the request was a trial.
+        is_pre_vote: whether the request was a pre-vote.
     """
 
     term: int
     is_granted: bool
-    is_trial: bool
+    is_pre_vote: bool
 
 
 class Append(NamedTuple):
@@ -137,5 +137,5 @@ Message = Append | AppendReply | VoteRequest | VoteReply | Install | TakeOver
 
 
 def tells_its_term(message: Message) -> bool:
-    """Say whether a node follows a newer term in this message at once. In a vote, the term may be only on trial."""
+    """Say whether a node follows a newer term in this message at once. The term of a pre-vote has not begun."""
     return not (isinstance(message, VoteRequest) or (isinstance(message, VoteReply) and message.is_granted))

@@ -32,7 +32,7 @@ class Invariants:
 
     def sent(self, node: int, target: int, message: Any) -> None:
         """Check a message: each vote is a promise, and there is one for each node and term."""
-        if isinstance(message, VoteReply | VoteRequest) and not message.is_trial:
+        if isinstance(message, VoteReply | VoteRequest) and not message.is_pre_vote:
             if isinstance(message, VoteRequest):
                 target = node  # a candidate votes for itself
             elif not message.is_granted:
