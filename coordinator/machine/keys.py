@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator
+import json
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -34,6 +35,11 @@ class Change(NamedTuple):
     text: str | None
 
 
+def as_json(found: Iterable[tuple[str, Value]]) -> str:
+    """Return keys as a JSON list of [key, value, revision]."""
+    return f"[{', '.join(f'[{json.dumps(key)}, {value.text}, {value.revision}]' for key, value in found)}]"
+
+
 class Keys:
     """All keys.
 
@@ -46,6 +52,7 @@ class Keys:
         self.revision = 0
         self.first = 1
         self._values: dict[str, Value] = {}
+        self._sorted: list[str] | None = None  # the index for ranges, from the first range on
         self._changes: list[Change] = []
         self._new: list[Change] = []
         self._together_since: int | None = None
@@ -58,15 +65,20 @@ class Keys:
         """Take over what `dump` returned."""
         self.revision, self.first, values, changes = dumped
         self._values.update((key, Value(*value)) for key, value in values.items())
+        self._sorted = None
         self._changes = [Change(*change) for change in changes]
 
     def get(self, key: str) -> Value | None:
         """Return a key's value; None if there is no such key."""
         return self._values.get(key)
 
-    def between(self, first: str, end: str) -> list[tuple[str, Value]]:
-        """Return the keys from `first` on and before `end`, sorted, with their values."""
-        return sorted((key, value) for key, value in self._values.items() if first <= key < end)
+    def between(self, first: str, end: str, limit: int | None = None) -> list[tuple[str, Value]]:
+        """Return the keys from `first` on and before `end`, sorted, with their values; at most `limit`."""
+        if self._sorted is None:
+            self._sorted = sorted(self._values)
+        start, stop = bisect_left(self._sorted, first), bisect_left(self._sorted, end)
+        stop = stop if limit is None else min(stop, start + limit)
+        return [(key, self._values[key]) for key in self._sorted[start:stop]]
 
     @contextmanager
     def together(self) -> Iterator[None]:
@@ -78,12 +90,16 @@ class Keys:
     def set(self, key: str, text: str, lease: int = 0) -> Change:
         """Set a value."""
         change = self._change(key, text)
+        if self._sorted is not None and key not in self._values:
+            insort(self._sorted, key)
         self._values[key] = Value(text, change.revision, lease)
         return change
 
     def remove(self, key: str) -> Change:
         """Remove a key that exists."""
         del self._values[key]
+        if self._sorted is not None:
+            del self._sorted[bisect_left(self._sorted, key)]
         return self._change(key, None)
 
     def changes(self, start: int, prefix: str = "") -> list[Change]:

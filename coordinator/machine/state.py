@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 from zlib import crc32
 
-from kingslayer.coordinator.machine.keys import Change, Keys, Value
+from kingslayer.coordinator.machine.keys import Change, Keys, Value, as_json
 from kingslayer.coordinator.machine.leases import Leases
 from kingslayer.coordinator.machine.members import Members
 from kingslayer.coordinator.machine.outcome import (
@@ -22,6 +23,7 @@ from kingslayer.coordinator.machine.outcome import (
 from kingslayer.coordinator.machine.queues import Queues, Waiter
 from kingslayer.coordinator.machine.tasks import Task, Tasks
 from kingslayer.coordinator.raft.members import Configuration
+from kingslayer.coordinator.raft.versions import NewerError
 
 DIGESTS_KEPT: Final = 10_000
 ABSENT: Final = "null"
@@ -76,8 +78,14 @@ class State:
         return json.dumps([self.index, self.time, self.digest, *(part.dump() for part in parts)]).encode()
 
     def load(self, data: bytes, configuration: Configuration) -> None:
-        """Take over what `dump` returned, in a new state, with the members at that index."""
-        self.index, self.time, self.digest, keys, leases, queues, tasks, members = json.loads(data)
+        """Take over what `dump` returned, in a new state, with the members at that index.
+
+        Raises:
+            NewerError: it has a part that this release does not know.
+        """
+        self.index, self.time, self.digest, keys, leases, queues, tasks, members, *more = json.loads(data)
+        if more:
+            raise NewerError("the snapshot has a part that this release does not know")
         self.keys.load(keys)
         self.leases.load(leases)
         self.queues.load(queues)
@@ -94,15 +102,30 @@ class State:
 
         Returns:
             The outcomes of these requests, and of earlier ones that waited.
+
+        Raises:
+            NewerError: this release does not know a command. Skipping it would let the nodes' states differ.
         """
         self.index += 1
         self._results = []
         self.time = time
         self._end_what_is_due()
         for self._number, name, *arguments in requests:
-            self._results.append((self._number, self._commands[name](*arguments)))
+            try:
+                self._results.append((self._number, self._commands[name](*arguments)))
+            except (KeyError, TypeError):
+                if self._knows(name, arguments):
+                    raise
+                raise NewerError(f"entry {self.index} has a command {name!r} that this release cannot apply") from None
         self._digests.append(self.digest)
         return self._results
+
+    def _knows(self, name: str, arguments: Sequence[Any]) -> bool:
+        try:
+            inspect.signature(self._commands[name]).bind(*arguments)
+        except (KeyError, TypeError):
+            return False
+        return True
 
     def configure(self, configuration: Configuration) -> Results:
         """Apply the next entry of the log if it says who the members are. Return the outcomes of requests."""
@@ -183,8 +206,7 @@ class State:
                     self._set(key, more[0], more[1], None)
                 elif name != "if":
                     found = self._seen(name, key, more[0])
-                    entries = ", ".join(f"[{json.dumps(each)}, {at.text}, {at.revision}]" for each, at in found)
-                    seen.append(f"[{entries}]")
+                    seen.append(as_json(found))
                     for each, _ in found if name == "delete" else ():
                         self._detach(each)
                         self._changed(self.keys.remove(each))

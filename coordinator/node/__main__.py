@@ -22,11 +22,13 @@ from kingslayer.coordinator.bugs import BUGS, Bug
 from kingslayer.coordinator.node.disk import DamagedError, WrongFileError, owner
 from kingslayer.coordinator.node.join import NotAddedError, join
 from kingslayer.coordinator.node.loop import Node, RemovedError
+from kingslayer.coordinator.node.new_cluster import force_new_cluster
 from kingslayer.coordinator.node.parts import Parts
 from kingslayer.coordinator.node.peers import Identity
 from kingslayer.coordinator.node.replica import ENTRIES_MAX
 from kingslayer.coordinator.raft.contract import Timing
 from kingslayer.coordinator.raft.members import founded
+from kingslayer.coordinator.raft.versions import NewerError
 
 WRONG_USE: Final = 2
 CANNOT_RUN: Final = 3
@@ -64,10 +66,15 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
     try:
         await _serve(arguments, partial(_line, log))
     except DamagedError as error:
-        hint = "restore the folder; never start this node with an empty one, since it would forget its votes"
+        hint = (
+            "replace this member, or its folder by a backup if it is the only node; "
+            "never start this node with an empty one, since it would forget its votes"
+        )
         code, why = DAMAGED, f"damaged data: {arguments.data}: {error}; {hint}"
     except WrongFileError as error:
         code, why = WRONG_USE, f"wrong data: {error}"
+    except NewerError as error:
+        code, why = WRONG_USE, f"newer data: {error}; they are not damaged: run the later release that wrote them"
     except NotAddedError as error:
         code, why = CANNOT_RUN, f"the cluster did not add this node: {error}"
     except RemovedError:
@@ -96,6 +103,9 @@ def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse
     )
     parser.add_argument(
         "--cluster", type=_name, default="kingslayer", help="a name; nodes of other clusters are refused"
+    )
+    parser.add_argument(
+        "--force-new-cluster", action="store_true", help="go on as the only member; the others must never run again"
     )
     parser.add_argument("--bug", choices=sorted(BUGS), help="switch on one deliberate mistake")
     arguments = parser.parse_args(words)
@@ -152,8 +162,11 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     found = disk.recovered
     dropped = f", and dropped {found.torn} bytes that a power cut had torn" if found.torn else ""
     log(f"node {number} of {arguments.cluster!r}: read {len(found.saved.entries)} entries{dropped}")
+    first, saved = founded(founders), found.saved
+    if arguments.force_new_cluster:
+        saved = force_new_cluster(disk, number, address, first)
     random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (timeouts, not secrets)
-    replica = bug.replica(number, founded(founders), found.saved, random, Timing(), parts, arguments.entries)
+    replica = bug.replica(number, first, saved, random, Timing(), parts, arguments.entries)
     identity = Identity(arguments.cluster, number, address, ",".join(founders), arguments.secret)
     node = Node(replica, disk, identity, arguments.secret, log)
     gc.collect()

@@ -20,8 +20,8 @@ from kingslayer.coordinator.node.recovery import (
 )
 from kingslayer.coordinator.raft.contract import Vote
 from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.versions import FORMAT, require_known
 
-FORMAT: Final = 1
 SPACE_BYTES: Final = 8 << 20
 """The file grows by so much at once: a flush is slower if it also has to store a new length."""
 
@@ -35,7 +35,7 @@ class Write(NamedTuple):
 
 
 class WrongFileError(Exception):
-    """The file belongs to another node, another cluster or another version."""
+    """The file belongs to another node or another cluster."""
 
 
 class Disk:
@@ -53,6 +53,7 @@ class Disk:
         OSError: the file cannot be used.
         DamagedError: it is damaged.
         WrongFileError: it is somebody else's.
+        NewerError: a later release wrote it.
     """
 
     def __init__(self, folder: Path, cluster: str, node: int) -> None:
@@ -146,10 +147,11 @@ class Disk:
 
     def _require_own(self, buffer: bytes, cluster: str, node: int) -> None:
         version, owner, name = identity(buffer)
-        if (version, owner, name) != (FORMAT, node, cluster.encode()):
+        require_known(version, str(self.path))
+        if (owner, name) != (node, cluster.encode()):
             raise WrongFileError(
-                f"{self.path} belongs to node {owner} of the cluster {name.decode(errors='replace')!r}, in format "
-                f"{version}; this is node {node} of {cluster!r}, which reads format {FORMAT}"
+                f"{self.path} belongs to node {owner} of the cluster {name.decode(errors='replace')!r}; "
+                f"this is node {node} of {cluster!r}"
             )
 
 

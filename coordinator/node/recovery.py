@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from kingslayer.coordinator.node.records import ENTRY, FILE, FLUSHED, NO_RECORD, SNAPSHOT, VOTE, decode
 from kingslayer.coordinator.raft.contract import Saved, Vote
 from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.versions import NewerError
 
 BLOCK: Final = 4096
 FLUSHED_AT: Final = BLOCK
@@ -57,6 +58,7 @@ def recover(buffer: bytes) -> Recovered:
 
     Raises:
         DamagedError: its beginning is damaged.
+        NewerError: it has a kind of record that this release does not know.
     """
     flushed, _, _ = _single(buffer, FLUSHED_AT, FLUSHED)
     vote, entries, offset = Vote(), list[Entry](), RECORDS_AT
@@ -70,6 +72,8 @@ def recover(buffer: bytes) -> Recovered:
             vote = Vote(first, second or None)
         elif kind == SNAPSHOT:
             snapshot = Snapshot(first, second, data)
+        elif kind > SNAPSHOT:
+            raise NewerError(f"the file has a record of the unknown kind {kind}")
     return Recovered(Saved(vote, entries, snapshot), offset, flushed, max(0, _used(buffer) - offset))
 
 

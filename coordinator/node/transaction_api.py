@@ -4,8 +4,9 @@
 |---|---|---|
 | `POST /transactions` | `{"parts": [["r", KEY, null], ["w", KEY, …], ["append", KEY, …]]}` | reads and writes several keys at one moment, or does nothing |
 | `POST /commits` | `{"parts": [["if", KEY, REVISION], ["put", KEY, …, LEASE], ["range", FIRST, END], ["delete", FIRST, END]]}` | changes keys and reads ranges of keys at one revision, or does nothing |
+| `POST /ranges` | `{"parts": [["range", FIRST, END, LIMIT]]}` | reads the first keys of ranges at one revision, without an entry in the log |
 
-The first answer has a value for each part: what was read, written or appended. The second one has the revision, and for
+The first answer has a value for each part: what was read, written or appended. The others have the revision, and for
 each `range` and `delete` the keys that it saw, each as `[KEY, …, REVISION]`.
 """  # noqa: E501 (a table)
 
@@ -14,6 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping
 from typing import Any, Final
 
+from kingslayer.coordinator.machine.keys import as_json
+from kingslayer.coordinator.machine.outcome import DONE, Outcome
+from kingslayer.coordinator.machine.state import State
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import (
     BadRequestError,
@@ -34,6 +38,16 @@ def _transact(replica: Replica, client: Hashable, name: str, fields: Fields) -> 
 
 def _commit(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
     replica.write(client, ["commit", _parts(fields, _CHANGES_AND_RANGES)])
+
+
+def _ranges(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
+    parts = _parts(fields, {"range": (_end, lambda value: whole(value, "the limit"))})
+
+    def query(state: State) -> Outcome:
+        seen = ", ".join(as_json(state.keys.between(*bounds)) for _, *bounds in parts)
+        return Outcome(DONE, f'{{"revision": {state.keys.revision}, "seen": [{seen}]}}')
+
+    replica.read(client, query)
 
 
 def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]) -> list[list[Any]]:
@@ -71,4 +85,5 @@ _CHANGES_AND_RANGES: Final = {
 TRANSACTION_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
     "transactions": {"POST": Route(_transact, "parts")},
     "commits": {"POST": Route(_commit, "parts")},
+    "ranges": {"POST": Route(_ranges, "parts")},
 }

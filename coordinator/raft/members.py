@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.coordinator.raft.contract import Saved
 from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.versions import require_known
 
 VOTER: Final = "voter"
 JOINING: Final = "joining"
@@ -35,10 +36,12 @@ class Configuration:
     Attributes:
         last_id: the greatest id that any member has had so far. Ids are never used again.
         members: by id.
+        unknown: what a later release has added to the entry. Changes keep it.
     """
 
     last_id: int = 0
     members: Mapping[int, Member] = field(default_factory=dict)
+    unknown: Mapping[str, Any] = field(default_factory=dict)
 
     @cached_property
     def voters(self) -> frozenset[int]:
@@ -62,20 +65,20 @@ class Configuration:
         if any(member.address == address for member in self.members.values()):
             return self
         new = self.last_id + 1
-        return Configuration(new, {**self.members, new: Member(address, role)})
+        return replace(self, last_id=new, members={**self.members, new: Member(address, role)})
 
     def _remove(self, number: int) -> Configuration:
         if number not in self.members or self.voters == {number}:
             return self
-        return Configuration(self.last_id, {one: member for one, member in self.members.items() if one != number})
+        return replace(self, members={one: member for one, member in self.members.items() if one != number})
 
     def _promote(self, number: int) -> Configuration:
-        return Configuration(self.last_id, {**self.members, number: self.members[number]._replace(role=VOTER)})
+        return replace(self, members={**self.members, number: self.members[number]._replace(role=VOTER)})
 
     def encode(self) -> bytes:
         """Return the data of an entry. Nothing else that is in the log begins with a brace."""
         members = [[number, *member] for number, member in self.members.items()]
-        return json.dumps({"last_id": self.last_id, "members": members}).encode()
+        return json.dumps({"last_id": self.last_id, "members": members, **self.unknown}).encode()
 
 
 def founded(addresses: Iterable[str]) -> Configuration:
@@ -85,11 +88,17 @@ def founded(addresses: Iterable[str]) -> Configuration:
 
 
 def decode(data: bytes) -> Configuration | None:
-    """Return the configuration in an entry's data; None if it has none."""
+    """Return the configuration in an entry's data; None if it has none.
+
+    Raises:
+        NewerError: a later release wrote it.
+    """
     if data[:1] != b"{":
         return None
     found = json.loads(data)
-    return Configuration(found["last_id"], {number: Member(*member) for number, *member in found["members"]})
+    require_known(found.get("version", 1), "the log")
+    last_id, members = found.pop("last_id"), found.pop("members")
+    return Configuration(last_id, {number: Member(*member) for number, *member in members}, found)
 
 
 class Members:
