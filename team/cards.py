@@ -52,7 +52,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
         text: the end of the output, or another reason.
     """
 
-    what: Literal["claimed", "completed", "failed", "given back", "silent", "stolen", "cancelled", "retried"]
+    what: str
     by: str
     at_s: float
     text: str = ""

@@ -6,10 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-import msgspec
-
 from kingslayer.errors import OpError
 from kingslayer.team.calls import PATIENCE_S, Calls
+from kingslayer.team.versions import decode, encode
 
 T = TypeVar("T")
 _PREFIX: Final = "team/"
@@ -31,7 +30,7 @@ class Records:
         Raises:
             UnreachableError: there was no answer for some time.
         """
-        return _decode(await self._register.read("read", _PREFIX + name), kind)
+        return _decode(name, await self._register.read("read", _PREFIX + name), kind)
 
     async def update(self, name: str, kind: type[T], change: Callable[[T | None], T]) -> T:
         """Replace a record by what `change` makes of it, in one step. Return the new record.
@@ -49,12 +48,12 @@ class Records:
         end_s = asyncio.get_running_loop().time() + PATIENCE_S
         while True:
             old = await self._register.read("read", _PREFIX + name)
-            new = change(_decode(old, kind))
-            value = msgspec.json.decode(msgspec.json.encode(new))
-            if value == old:
+            before = _decode(name, old, kind)
+            new = change(before)
+            if new == before:
                 return new
             try:
-                await self._register.once("cas", _PREFIX + name, old, value)
+                await self._register.once("cas", _PREFIX + name, old, encode(new, before, old))
             except OpError as error:  # somebody was faster, or the outcome is unknown: look again
                 if asyncio.get_running_loop().time() >= end_s:
                     raise self._register.unreachable(error) from None
@@ -62,5 +61,5 @@ class Records:
                 return new
 
 
-def _decode(value: Any, kind: type[T]) -> T | None:
-    return None if value is None else msgspec.convert(value, kind)
+def _decode(name: str, value: Any, kind: type[T]) -> T | None:
+    return None if value is None else decode(f"the record {name!r}", value, kind)
