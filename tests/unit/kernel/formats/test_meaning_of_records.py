@@ -175,7 +175,7 @@ _VALUES = st.recursive(
 @pytest.mark.parametrize("form", kernel_forms.FORMS)
 @given(st.lists(st.tuples(st.sampled_from(["read", "write"]), _VALUES, st.booleans()), min_size=1, max_size=8))
 def test_the_scan_reads_what_the_general_way_reads(form: str, calls: list[tuple[str, Any, bool]]) -> None:
-    """Whatever the compiled scan reads of a file, the general reader reads the same."""
+    """The scan reads such files, and the general reader reads the same."""
     lines = [
         f"{{:type {kind}, :f :{f}, :value {write(value)}, :process 3{', :time 5, :more {:a [1 #{2}]}' * more}}}"
         for f, value, more in calls
@@ -184,8 +184,7 @@ def test_the_scan_reads_what_the_general_way_reads(form: str, calls: list[tuple[
     file = Text("drawn", "\n".join(lines).encode())
     found = edn_events.scanned(file.data, file.path, kernel_forms.load("edn_scan", form, "kingslayer._kernels"))
     general = jepsen_maps._collected(file)
-    if found is None:
-        return
+    assert found is not None
     for name in ("process", "type", "number", "time"):
         assert getattr(found, name).tolist() == getattr(general, name).tolist()
     told = [[[records.values.items[at] for at in records.value] for records in (found, general)]]

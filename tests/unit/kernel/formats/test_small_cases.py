@@ -1,0 +1,31 @@
+"""Small files in the formats of other tools, each with its right answer and the reason in cases/expected.json."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec import UNSET
+
+from kingslayer.errors import HistoryError
+from kingslayer.formats.detect import Choices
+from kingslayer.harness.check import check
+
+FOLDER = Path(__file__).with_name("cases")
+CASES = json.loads((FOLDER / "expected.json").read_text())
+
+
+@pytest.mark.parametrize("name", sorted(path.name for path in FOLDER.iterdir() if path.name != "expected.json"))
+def test_a_case_gets_its_right_answer(name: str) -> None:
+    """The verdict, and the kind of the anomaly, are those that the file deserves."""
+    case = CASES[name]
+    choices = Choices(initial=case.get("initial", UNSET))
+    try:
+        summary, _ = check(FOLDER / name, case["model"], 60.0, lambda text: None, choices=choices)
+    except HistoryError:
+        if case["expected"] == "refused":
+            return
+        raise
+    assert summary.verdict == case["expected"], case["why"]
+    assert case.get("anomaly") in (None, *(anomaly.kind for anomaly in summary.anomalies))
