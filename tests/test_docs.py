@@ -275,7 +275,7 @@ def test_the_code_about_pytest_runs(tmp_path: Path) -> None:
     )
     argv = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *options]
     done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, timeout=100)
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert (done.returncode, " 2 passed" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
 def anchors(page: Path) -> set[str]:
@@ -320,9 +320,9 @@ def test_named_files_exist() -> None:
     ids=["systems", "workloads", "bugs", "models", "faults"],
 )
 def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -> None:
-    """The reference has everything that a user can choose."""
-    words = set(re.findall(r"[\w:-]+", (ROOT / "docs" / name).read_text()))
-    assert choices() - words == set()
+    """Everything that a user can choose has a heading, a row of a table or an item of a list in the reference."""
+    entries = re.findall(r"^(?:#+ (.*)|\|([^|]*)|- ([^:.]*))", (ROOT / "docs" / name).read_text(), re.MULTILINE)
+    assert choices() - set(re.findall(r"[\w:-]+", " ".join(map("".join, entries)))) == set()
 
 
 def test_the_help_is_in_the_reference() -> None:

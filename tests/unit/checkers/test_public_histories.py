@@ -1,19 +1,24 @@
-"""Recorded histories of real systems get the verdict that their source gives."""
+"""Recorded histories of real systems get the verdict that their source gives.
+
+They are not part of the project. CONTRIBUTING.md says where they come from, and how to lay them out.
+"""
 
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kingslayer import checkers
-from kingslayer.errors import HistoryError, UsageError
+from kingslayer.errors import HistoryError
 from kingslayer.harness.check import check
 
-_ROOT = Path(__file__).parents[3]
-_FOLDER = _ROOT.parent / "shared" / "data" / "histories"
+pytestmark = pytest.mark.slow
+
+_NAMED = os.environ.get("KINGSLAYER_PUBLIC_HISTORIES")
+_FOLDER = Path(_NAMED or Path(__file__).parents[4] / "shared/data/histories")
 _LIMIT_S = 60.0
 
 
@@ -25,31 +30,22 @@ def _entries() -> list[Any]:
     ]
 
 
-def _supported(model: str) -> bool:
-    try:
-        return bool(checkers.checker_for(model))
-    except UsageError:
-        return False
-
-
 _WITHOUT_EVIDENCE = {"mongodb-v0-ack-rollback-10.edn", "mongodb-v0-ack-rollback-11.edn", "counter.edn"}
 """No operation succeeded, or nobody read a value. Their sources call them valid; here they are unknown."""
 
 _WITHOUT_CLIENTS = {"mongodb-v0-ack-rollback-.edn"}
 """The file has events of the nemesis alone."""
 
-_ABSENT = pytest.param(None, "", None, marks=pytest.mark.skip("the public histories are not beside this checkout"))
+_ABSENT = pytest.param(None, "", None, marks=pytest.mark.skip("no public histories: see CONTRIBUTING.md"))
 _ENTRIES = _entries() or [_ABSENT]
+assert not _NAMED or _ENTRIES != [_ABSENT], f"KINGSLAYER_PUBLIC_HISTORIES: {_FOLDER} has no */expected.json"
 
 
 @pytest.mark.parametrize(("path", "model", "expected"), _ENTRIES)
 def test_a_public_history_gets_its_verdict(path: Path, model: str, expected: bool | None) -> None:
-    """The format is detected, and the verdict is that of the source. Unsupported models are an error."""
+    """The format is detected, and the verdict is that of the source."""
     warnings: list[str] = []
-    if not _supported(model):
-        with pytest.raises(UsageError, match=model):
-            check(path, model, _LIMIT_S, warnings.append)
-    elif expected is None or path.name in _WITHOUT_CLIENTS:  # the cluster never started
+    if expected is None or path.name in _WITHOUT_CLIENTS:  # the cluster never started
         with pytest.raises(HistoryError, match=r"no event in it|no operation of a client"):
             check(path, model, _LIMIT_S, warnings.append)
     else:
