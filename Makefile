@@ -5,16 +5,19 @@ PIP := $(BIN)/python -m pip
 PYTEST := $(BIN)/python -m pytest
 MATRIX := $(if $(BACKEND),--backend $(BACKEND)) $(if $(QUICK),--nodes 3 --time-limit 10 --interval 3 --rate 200 --jobs 4,--time-limit 30 --jobs 2)
 # Some tests wait, those of clusters most of the time. So there are more processes than cores.
-PARALLEL := --dist worksteal --numprocesses
+PARALLEL := --durations 10 --dist worksteal --numprocesses
 CORES := $(shell nproc)
+# All their tests are slow (tests/conftest.py), so `make test` need not even import them.
+SLOW_FOLDERS := contract pages simulation
+APART := --ignore tests/integration --ignore tests/pages/test_browser.py
 
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup demo test long browser docs pictures lint bench nemeses seeds fuzz mutants attacks bugs coordinator matrix skews lock clean
+.PHONY: help setup demo test slow integration long coverage browser docs pictures lint bench nemeses seeds fuzz mutants attacks bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
-	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 # Where etcd cannot be fetched, the demo tests the coordinator, which needs neither packages nor images.
 demo: $(BIN)/kingslayer  ## five real etcd nodes, 30 s of faults, a verdict and a report
@@ -43,16 +46,25 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	$(BIN)/python setup.py --quiet build_ext --inplace
 	@touch $@
 
-# Integration tests start clusters and measure time, so they run after the others. Those that fail (exit code 1) run again,
-# one at a time. Unit tests get no second chance.
-test: lint  ## lint, types and the whole test suite
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) --ignore tests/integration --ignore tests/pages/test_browser.py
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'not long' tests/integration || { test $$? -eq 1 && \
-	echo "Repeating the failed integration tests, one at a time. Each test listed as PASSED below is flaky:" && \
-	$(PYTEST) -rpfE --last-failed tests/integration; }
+# The three tiers that CI runs, in this order. A test's folder and its marks decide: see CONTRIBUTING.md.
+test: lint  ## lint, types, unit tests, and one real run for each backend (4 minutes)
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) -m 'not slow and not long' $(SLOW_FOLDERS:%=--ignore tests/%) $(APART)
 
-long: .venv/.kernels  ## the integration tests that `make test` leaves out: more versions, and containers (10 minutes)
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m long tests/integration
+slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simulations (4 minutes)
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) -m 'slow and not long' $(APART)
+
+# These tests measure time, so nothing that keeps a processor busy runs beside them.
+integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (7 minutes)
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'not long' tests/integration
+
+long: .venv/.kernels  ## the tests that CI leaves out: more versions, containers and Patroni (15 minutes)
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m long --ignore tests/pages/test_browser.py
+
+coverage: .venv/.kernels  ## the lines and branches of checkers/ that its tests miss (TESTS=…: other tests)
+	$(BIN)/coverage erase
+	$(BIN)/coverage run -m pytest $(PARALLEL) $(CORES) -m 'not long' $(or $(TESTS),tests/unit/checkers)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage report
 
 browser: .venv/.kernels  ## click through every page in Chromium, which must be installed (QUICK=1: no million operations)
 	$(PYTEST) tests/pages/test_browser.py $(if $(QUICK),-m 'not long')
@@ -64,8 +76,9 @@ pictures: .venv/.kernels  ## write docs/anomalies and the pictures of pages in d
 	$(BIN)/python -m tests.pages.anomalies
 	$(BIN)/python -m tests.pages.pictures
 
-lint: .venv/.kernels
+lint: .venv/.kernels  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
 bench: .venv/.kernels  ## measure every figure that the docs give

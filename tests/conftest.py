@@ -1,4 +1,4 @@
-"""Shared by all tests: Hypothesis profiles, a check of the compiled kernels, and a check of the host (same_host.py).
+"""Shared by all tests: their tiers, Hypothesis profiles, a check of the compiled kernels, and a check of the host.
 
 The default profile is fast. `--hypothesis-profile=fuzz` searches for longer.
 """
@@ -6,11 +6,16 @@ The default profile is fast. `--hypothesis-profile=fuzz` searches for longer.
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests import failed_runs
 from tests.same_host import SameHost
+
+SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("contract", "pages", "simulation")]
+"""Every test in them has the mark `slow`."""
 
 SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
 settings.register_profile("ci", max_examples=100, deadline=None, derandomize=True, suppress_health_check=SLOW)
@@ -19,9 +24,16 @@ settings.load_profile("ci")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Check that the whole session leaves the host as it was. Workers of xdist are parts of one session."""
-    if not hasattr(config, "workerinput"):
+    """Keep the runs of failed tests, and check that the whole session leaves the host as it was."""
+    config.pluginmanager.register(failed_runs)
+    if not hasattr(config, "workerinput"):  # workers of xdist are parts of one session
         config.pluginmanager.register(SameHost(), "same host")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests of slow folders."""
+    if any(map(item.path.is_relative_to, SLOW_FOLDERS)):
+        item.add_marker(pytest.mark.slow)
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:

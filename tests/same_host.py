@@ -23,7 +23,7 @@ from kingslayer.clusters.backends.active_runs import folder_of, known_runs
 
 STEP_NS_MAX = 20_000_000
 HOST_CHANGED = 6
-"""Exit code of pytest: unlike failed tests (1), a changed host is not repaired by running the tests again."""
+"""Exit code of pytest. Failed tests give 1."""
 
 PATIENCE_S = 20.0
 """What others start and remove meanwhile is gone by then."""

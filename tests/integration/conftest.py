@@ -53,11 +53,11 @@ def unavailable(name: str) -> Unavailable | None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Skip a test whose backend cannot work here. In CI a missing Docker engine fails the test instead."""
+    """Skip a test whose backend cannot work here. In CI the test fails instead."""
     for name in BACKENDS:
         if item.get_closest_marker(name) and (why := unavailable(name)) is not None:
             message = f"{name}: {why.reason} ({why.remedy})"
-            if name == "docker" and os.environ.get("CI"):
+            if os.environ.get("CI"):
                 pytest.fail(message, pytrace=False)
             pytest.skip(message)
 

@@ -12,7 +12,7 @@ from tests.integration.test_etcd_disks import scheduled
 from tests.integration.test_whole_runs import kingslayer
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.netns, pytest.mark.long]
+pytestmark = pytest.mark.netns
 
 AFTER_A_RESTART = """
 import os, threading, time

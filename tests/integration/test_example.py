@@ -9,27 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.inner_pytest import run_pytest
+from tests.integration.inner_pytest import passed
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 LINES_MAX = 100
 
 
-@pytest.mark.netns
+@pytest.mark.docker
 def test_example(tmp_path: Path) -> None:
-    """The server is valid, and with caches it is invalid."""
-    options = (
-        "--cluster=3",
-        "--cluster-time-limit=3",
-        "--cluster-backend=netns",
-        f"--cluster-store={tmp_path}",
-        "--cluster-nemesis=kill",
-    )
-    done = run_pytest(EXAMPLES, *options)
-    assert done.returncode == 0, done.stdout
-    assert "4 passed" in done.stdout  # register, set, append, and the test of the caches
-    assert done.stdout.count("\nVALID ") == 3
-    assert done.stdout.count("\nINVALID ") == 1
+    """As docs/how-to-own-system.md says: the server is valid under every family of faults, and invalid with caches."""
+    names = passed(EXAMPLES, tmp_path, "--cluster=5")
+    assert sorted(name.partition("[")[0] for name in names) == ["test_caches_are_found", *["test_promises"] * 3]
 
 
 @pytest.mark.netns
@@ -49,9 +39,7 @@ def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None
 def test_a_new_system_runs_at_once(chosen: str, tmp_path: Path) -> None:
     """The tests that `kingslayer new system` writes pass unchanged."""
     subprocess.run([Path(sys.executable).with_name("kingslayer"), "new", "system", "my-db"], cwd=tmp_path, check=True)
-    done = run_pytest(tmp_path / "my-db", "--cluster=3", "-k", chosen)
-    assert done.returncode == 0, done.stdout
-    assert "VALID " in done.stdout
+    assert passed(tmp_path / "my-db", tmp_path, "--cluster=3", "-k", chosen)
 
 
 def test_example_is_short() -> None:

@@ -16,8 +16,6 @@ from kingslayer.harness.plugin.programs import Maelstrom
 from tests.integration.waiting import until_now
 from tests.unit.harness.test_maelstrom_parts import NODE
 
-pytestmark = pytest.mark.long
-
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_right_and_wrong_programs(workload: str, tmp_path: Path) -> None:
@@ -33,7 +31,7 @@ def test_the_fixture_needs_no_option(tmp_path: Path) -> None:
     call = f"maelstrom(*{NODE}, 'echo', workload='echo', nodes=1, rate=30, time_limit=2)"
     (tmp_path / "test_it.py").write_text(f"def test_it(maelstrom): assert {call}.statistics.ok_fraction == 1")
     done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
-    assert "1 passed" in done.stdout, done.stdout
+    assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
 
 
 def is_running(pid: str) -> bool:

@@ -11,7 +11,7 @@ import pytest
 from kingslayer.harness.batch.children import COMMAND
 from tests.integration.dask_fleet import Fleet, fleet
 
-pytestmark = [pytest.mark.docker, pytest.mark.long]
+pytestmark = pytest.mark.docker
 
 NIGHT = """[[runs]]
 systems = ["coordinator"]

@@ -11,21 +11,25 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.inner_pytest import run_pytest
+from tests.integration.inner_pytest import passed
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.netns]
+pytestmark = pytest.mark.netns
 
 
-@pytest.mark.parametrize("folder", ["sqlite_claim", "postgres_claim", "procrastinate_jobs", "patroni"])
+@pytest.mark.parametrize(
+    "folder", ["sqlite_claim", "postgres_claim", "procrastinate_jobs", pytest.param("patroni", marks=pytest.mark.long)]
+)
 @pytest.mark.parametrize("variants", ["test_right", "test_wrong"])
 def test_example_passes(folder: str, variants: str, tmp_path: Path) -> None:
     """The right variants are valid, and the wrong ones show their anomalies."""
-    if folder == "procrastinate_jobs":
-        pytest.importorskip("procrastinate")
-    options = ("-k", variants, "--cluster-backend=netns", "--cluster-store=store")
-    done = run_pytest(tmp_path, str(ROOT / "examples" / folder), *options)
-    assert done.returncode == 0, done.stdout
+    assert passed(tmp_path, tmp_path, str(ROOT / "examples" / folder), "-k", variants, "--cluster-backend=netns")
+
+
+def test_the_write_skew_of_postgres_is_found(tmp_path: Path) -> None:
+    """Its repeatable read is not serializable, as its documentation says."""
+    options = ("--cluster=1", "--cluster-backend=netns", "--cluster-time-limit=4", "-k", "write and skew")
+    assert len(passed(ROOT / "examples/postgres", tmp_path, *options)) == 1
 
 
 def wait_for(reached: Callable[[], object]) -> None:

@@ -1,0 +1,45 @@
+"""The shipped suite and campaigns on released systems, in combinations that are valid: see docs/findings.md."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.inner_pytest import passed
+from tests.integration.judged import COMMAND
+
+FIRST_HALF = "register or set or append"
+LEFT_OUT = "lease or txn-register or bank"
+"""etcd takes leases away too early. Of the workloads with transactions, one is enough here."""
+INCONCLUSIVE = (3, 4)
+"""A campaign with an anomaly in any of its runs ends with 1."""
+
+
+@pytest.mark.docker
+@pytest.mark.parametrize("half", [f"({FIRST_HALF})", f"not ({FIRST_HALF})"], ids=["first half", "second half"])
+def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, half: str) -> None:
+    """Each workload is valid on five nodes in containers, under five families of faults."""
+    cluster = ("--cluster=5", "--cluster-backend=docker", "--cluster-nemesis=partition,kill,power,clock,packets")
+    chosen = ("--pyargs", "kingslayer.workloads.suite", "-k", f"{half} and not ({LEFT_OUT})")
+    assert len(passed(tmp_path, tmp_path, *cluster, "--cluster-time-limit=7", *chosen)) >= 4
+
+
+@pytest.mark.netns
+@pytest.mark.parametrize(
+    "words",
+    [
+        "zookeeper --workload lock,election,watch --nemesis partition,kill --time-limit 10 --interval 4",
+        "consul nats --workload register,append --nemesis none --time-limit 5 --jobs 2",
+    ],
+    ids=["zookeeper", "consul and nats"],
+)
+def test_a_campaign_is_valid(tmp_path: Path, words: str) -> None:
+    """No run accuses its system; only a campaign that proved nothing gets a second try."""
+    argv = [COMMAND, "campaign", *words.split(), "--nodes", "3", "--rate", "200", "--backend", "netns"]
+    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
+    if done.returncode in INCONCLUSIVE:
+        print(done.stderr + done.stdout)
+        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr + done.stdout
