@@ -13,7 +13,7 @@ class Kv:
     """The system: kv_server.py on each node. The first node is the primary. `--option bug=cache` turns caches on."""
 
     name = "kv"
-    backends = ("docker", "netns", "memory")
+    backends = ("docker", "netns", "simulated")
     logs = ("server.log",)
     options = {"bug": ("cache",)}
 

@@ -199,7 +199,7 @@ class MemoryBackend:
         run_id: of this run.
     """
 
-    name = "memory"
+    name = "simulated"
     harness: Endpoint | None = None
 
     def __init__(self, run_id: str) -> None:
@@ -214,7 +214,7 @@ class MemoryBackend:
         """Do nothing: nodes in memory need no preparation."""
 
     def describe(self) -> str:
-        return "memory"
+        return self.name
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if len(names) > NODES_MAX:

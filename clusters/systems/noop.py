@@ -18,7 +18,7 @@ class Noop:
     name = "noop"
     summary = "does nothing and always succeeds, to measure the harness's own cost"
     versions: ClassVar = ("1",)
-    backends: Sequence[str] = ("memory",)
+    backends: Sequence[str] = ("simulated",)
     has_programs = False
     logs: Sequence[str] = ("server.log",)
 

@@ -13,7 +13,7 @@ class LockService:
     """The system."""
 
     name, version, logs = "locks", "1", ("server.log",)
-    backends = ("memory", "netns", "docker")
+    backends = ("simulated", "netns", "docker")
     options = {"bug": ("no-fsync",)}
 
     def __init__(self, version="", options=None):

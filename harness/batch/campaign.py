@@ -21,6 +21,7 @@ from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch.children import Children, Outcome, combination
 from kingslayer.harness.cluster import session
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.registry import find_system, split_system
 from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.printable import visible
@@ -55,7 +56,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plan(
-    systems: Sequence[str], chosen: Sequence[str], nemeses: Sequence[tuple[str, ...]], seeds: int, base: RunConfig
+    systems: Sequence[str],
+    chosen: Sequence[str],
+    nemeses: Sequence[tuple[str, ...]],
+    seeds: int,
+    values: Mapping[str, Any],
 ) -> list[RunConfig]:
     """Return the configurations of all runs of a campaign.
 
@@ -63,21 +68,21 @@ def plan(
         systems: as on the command line, such as "etcd:3.5.1".
         chosen: names of workloads. None means every workload that the system supports.
         nemeses: the families of faults of each combination.
-        seeds: number of runs of each combination. The first has the seed `base.seed`, the next one more.
-        base: all other settings.
+        seeds: number of runs of each combination. The first has the seed of `values`, the next one more.
+        values: of all other options, by key.
 
     Raises:
         UsageError: a name is unknown.
     """
     for workload in chosen:
         workloads.find(workload)
-    configs = []
+    configs, bug = [], values.get("options", {}).get("bug")
     for text in systems:
         name, version = split_system(text)
-        names = chosen or session.workloads_for_bug(find_system(name)(version, {}), base.options.get("bug"))
+        names = chosen or session.workloads_for_bug(find_system(name)(version, {}), bug)
         for workload, nemesis, number in itertools.product(names, nemeses, range(seeds)):
-            given = {"system": name, "version": version, "workload": workload, "nemesis": nemesis}
-            configs.append(msgspec.structs.replace(base, seed=base.seed + number, **given))
+            row = {"workload": workload, "nemesis": nemesis, "seed": values.get("seed", 0) + number}
+            configs.append(configure(text, {**values, **row}))
     return configs
 
 

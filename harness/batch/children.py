@@ -6,7 +6,6 @@ So a run that crashes or enters network namespaces does not affect others, and e
 from __future__ import annotations
 
 import contextlib
-import shlex
 import signal
 import subprocess
 import sys
@@ -50,8 +49,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
     """Return the system with its version, the workload with its variant, and the families of faults."""
-    system = f"{config.system}:{config.version}" if config.version else config.system
-    return system, f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"
+    return config.system_and_version(), f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"
 
 
 class Children:
@@ -86,7 +84,7 @@ class Children:
         """
         if self.is_stopped:
             return None
-        argv = [*COMMAND, *shlex.split(config.command())[1:], "--store", str(store), "--json"]
+        argv = [*COMMAND, *config.words()[1:], "--store", str(store), "--json"]
         start_s = time.monotonic()
         with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as child:  # noqa: S603 (an argv list)
             self._running.add(child)

@@ -22,12 +22,10 @@ from kingslayer.clusters.agent.processes import die_with
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, ContractError, UsageError, describe
 from kingslayer.harness.cluster import session
-from kingslayer.harness.cluster.registry import find_system
+from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
 from kingslayer.harness.run.runner import Observer, Result
 from kingslayer.verdict import Summary
 
-VIRTUAL: Final = "memory"
-"""The backend whose time is virtual. Only there does a seed replay its run exactly."""
 TELL_EVERY: Final = 10
 GIVE_UP_AFTER: Final = 5
 """If the first so many runs all end with an error, its cause does not depend on the seed, and the search ends."""
@@ -50,10 +48,10 @@ def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Re
         UsageError: time is not virtual on this backend, or the runs are not possible as configured.
         ContractError: that run is valid when it is repeated.
     """
-    backend = config.backend or next(iter(find_system(config.system).backends))
-    if backend != VIRTUAL:
-        hint = f"add --backend {VIRTUAL}, or use `kingslayer campaign`"
-        raise UsageError(f"--seeds is for runs in virtual time, and not for the backend {backend}", hint)
+    if not is_simulated(config):
+        where = f"the backend {config.backend}" if config.backend else "real clusters"
+        hint = f"add --backend {SIMULATED}, or use `kingslayer campaign`"
+        raise UsageError(f"--seeds is for runs in virtual time, and not for {where}", hint)
     session.check_run(config)
     configs = [replace(config, seed=config.seed + number) for number in range(seeds)]
     if (found := _worst(configs, observer.phase)) is None:

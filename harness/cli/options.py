@@ -2,40 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 import msgspec
 
+from kingslayer.config import OPTIONS
+from kingslayer.option import Option, split_pairs
+
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def pairs(_: click.Context, __: click.Parameter, words: tuple[str, ...]) -> dict[str, str]:
     """Return the values of an option that is given as NAME=VALUE, as often as needed."""
-    found = {}
-    for word in words:
-        name, equals, value = word.partition("=")
-        if not (name and equals):
-            raise click.BadParameter(f"{word!r} is not NAME=VALUE")
-        found[name] = value
-    return found
+    try:
+        return split_pairs(words)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 AS_JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
-BACKEND = click.option(
-    "--backend",
-    default="",
-    metavar="NAME",
-    help="Where nodes run: docker, netns, ssh or memory. By default the first that works.",
-)
-HOSTS = click.option(
-    "--hosts",
-    default="",
-    metavar="NAMES|FILE",
-    help="Your machines, which become the nodes: a,b,c or a FILE.toml. They are reached over SSH.",
-)
 STORE = click.option(
     "--store",
     default=Path("store"),
@@ -43,52 +32,39 @@ STORE = click.option(
     type=click.Path(file_okay=False, path_type=Path),
     help="Folder in which runs are stored.",
 )
-NODES = click.option(
-    "--nodes", default=5, show_default=True, metavar="N", type=click.IntRange(1, 99), help="Number of nodes."
-)
-INTERVAL = click.option(
-    "--interval",
-    show_default="6; 3 where leases expire",
-    metavar="SECONDS",
-    type=click.FloatRange(0.5),
-    help="Average time from one fault to the next.",
-)
-RATE = click.option(
-    "--rate",
-    default=500.0,
-    show_default=True,
-    metavar="N",
-    type=click.FloatRange(0),
-    help="Operations per second of all clients together. 0: no limit.",
-)
-FACETS = click.option(
-    "--facet",
-    "facets",
-    multiple=True,
-    callback=pairs,
-    metavar="NAME=VARIETY",
-    help="Which variety of a facet to use, such as lock=recipe. `kingslayer systems` lists them.",
-)
-OPTIONS = click.option(
-    "--option",
-    "options",
-    multiple=True,
-    callback=pairs,
-    metavar="NAME=VALUE",
-    help="An option of the workload or of the system.",
-)
 
 
-def time_limit(default_s: float) -> Callable[[Command], Command]:
-    """Return the option for the length of a run."""
-    return click.option(
-        "--time-limit",
-        default=default_s,
-        show_default=True,
-        metavar="SECONDS",
-        type=click.FloatRange(0.1),
-        help="How long the clients run operations.",
-    )
+def of_run(*keys: str, without: Collection[str] = (), **defaults: Any) -> Callable[[Command], Command]:
+    """Return a decorator that gives a command flags for the options of a run. It gets their values by key.
+
+    Args:
+        keys: of the options; by default all.
+        without: keys to leave out.
+        defaults: that differ from those of `run`.
+    """
+
+    def decorate(command: Command) -> Command:
+        for key in reversed(keys or OPTIONS):
+            if key not in without:
+                command = _flag(OPTIONS[key], defaults.get(key, OPTIONS[key].default))(command)
+        return command
+
+    return decorate
+
+
+def _flag(option: Option, default: Any) -> Callable[[Command], Command]:
+    if option.kind is bool:
+        return click.option(f"{option.flag}/--no{option.flag[1:]}", option.key, default=default, help=option.help)
+    declare = partial(click.option, option.flag, option.key, metavar=option.metavar, help=option.help)
+    if option.kind is dict:
+        return declare(multiple=True, callback=pairs)
+    kind: Any = option.kind if option.kind in (int, float) else str
+    if option.least is not None or option.most is not None:
+        in_range: Any = click.IntRange if kind is int else click.FloatRange
+        kind = in_range(option.least, option.most)
+    if option.by_default:
+        return declare(type=kind, show_default=option.by_default)
+    return declare(type=kind, default=default, show_default=bool(default))
 
 
 def json_value(_: click.Context, __: click.Parameter, text: str | None) -> Any:
@@ -99,8 +75,3 @@ def json_value(_: click.Context, __: click.Parameter, text: str | None) -> Any:
         return msgspec.json.decode(text)
     except msgspec.DecodeError as error:
         raise click.BadParameter(f"{text!r} is not JSON; text needs quotation marks, as in '\"a\"'") from error
-
-
-def names(text: str) -> tuple[str, ...]:
-    """Return the names in "partition,kill", each once; "none" stands for no name."""
-    return tuple(dict.fromkeys(name for name in text.split(",") if name and name != "none"))

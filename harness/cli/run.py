@@ -3,77 +3,29 @@
 from __future__ import annotations
 
 import gc
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
+from kingslayer.option import split_names
 from kingslayer.terminal import say
-
-if TYPE_CHECKING:
-    from kingslayer.config import RunConfig
 
 
 @click.command("run")
 @click.argument("system")
-@click.option(
-    "--nodes", metavar="N", type=click.IntRange(1, 99), show_default="5, or all --hosts", help="Number of nodes."
-)
-@click.option(
-    "--workload",
-    default="register",
-    show_default=True,
-    metavar="NAME",
-    help="What the clients do. `kingslayer workloads` lists the choices.",
-)
-@click.option(
-    "--nemesis",
-    metavar="FAULTS",
-    show_default="common",
-    help="Faults to inject: names such as partition,clock (`kingslayer nemeses` lists them); common, which is "
-    "partition, pause and kill; all; none; or a FILE.toml with a schedule.",
-)
-@options.time_limit(60.0)
-@click.option(
-    "--concurrency",
-    default=20,
-    show_default=True,
-    metavar="N",
-    type=click.IntRange(1, 10_000),
-    help="Number of clients.",
-)
-@options.RATE
-@click.option(
-    "--op-timeout",
-    default=1.0,
-    show_default=True,
-    metavar="SECONDS",
-    type=click.FloatRange(0.01),
-    help="When the client gives up an operation. Its outcome is then unknown (info).",
-)
-@options.INTERVAL
-@click.option("--seed", type=int, metavar="N", help="Seed of all random choices. By default a new one.")
+@options.of_run()
+@click.option("--reads", metavar="KIND", help="How registers are read. Short for --option reads=KIND.")
 @click.option(
     "--seeds",
     metavar="N",
     type=click.IntRange(1),
-    help="With --backend memory: try N seeds, from --seed on, on all processors, and show the first invalid run.",
+    help="With --backend simulated: try N seeds, from --seed on, on all processors, and show the first invalid run.",
 )
-@options.BACKEND
-@options.HOSTS
-@click.option(
-    "--client-processes",
-    default=0,
-    metavar="N",
-    type=click.IntRange(0, 99),
-    help="Number of separate processes that hold the clients. By default none.",
-)
-@click.option("--schedule", default="", metavar="FILE", help="Inject exactly the faults of this schedule.json.")
-@options.FACETS
-@click.option("--reads", metavar="KIND", help="How registers are read. Short for --option reads=KIND.")
-@options.OPTIONS
 @options.STORE
 @options.AS_JSON
 def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any) -> int:
@@ -98,35 +50,19 @@ def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any
 
 def config(system: str, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
-    import secrets
+    from kingslayer.harness.cluster.configure import configure
 
-    from kingslayer import workloads
-    from kingslayer.clusters.backends.ssh.hosts import read_hosts
-    from kingslayer.config import RunConfig
-    from kingslayer.harness.cluster.registry import split_system
+    values = _values(flags)
+    values.setdefault("nemesis", () if values["schedule"] else ("common",))
+    values["options"] |= {"reads": flags["reads"]} if flags["reads"] else {}
+    return configure(system, values)
 
-    name, version = split_system(system)
-    nemesis = flags["nemesis"] or ("none" if flags["schedule"] else "common")
-    reads = {"reads": flags["reads"]} if flags["reads"] else {}
-    return RunConfig(
-        system=name,
-        version=version,
-        nodes=flags["nodes"] or (len(read_hosts(flags["hosts"])) if flags["hosts"] else 5),
-        backend=flags["backend"],
-        hosts=flags["hosts"],
-        workload=flags["workload"],
-        nemesis=options.names(nemesis),
-        time_limit_s=flags["time_limit"],
-        concurrency=flags["concurrency"],
-        rate=flags["rate"],
-        op_timeout_s=flags["op_timeout"],
-        interval_s=flags["interval"] or workloads.interval_s(flags["workload"]),
-        seed=secrets.randbelow(10**6) if flags["seed"] is None else flags["seed"],
-        facets=flags["facets"],
-        options=flags["options"] | reads,
-        client_processes=flags["client_processes"],
-        schedule=flags["schedule"],
-    )
+
+def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of those flags that are options of a run, by key."""
+    from kingslayer.harness.cluster.configure import read_options
+
+    return read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
 
 
 @click.command("campaign")
@@ -147,19 +83,13 @@ def config(system: str, flags: dict[str, Any]) -> RunConfig:
     "--seeds", default=1, show_default=True, metavar="N", type=click.IntRange(1), help="Number of runs in each row."
 )
 @click.option("--seed", default=0, show_default=True, metavar="N", help="Seed of the first run in each row.")
-@options.NODES
-@options.time_limit(30.0)
-@options.INTERVAL
-@options.RATE
+@options.of_run(without=("workload", "nemesis", "seed", "schedule"), time_limit=30.0)
 @click.option(
     "--jobs", default=1, show_default=True, metavar="N", type=click.IntRange(1, 16), help="Number of runs at a time."
 )
 @click.option(
     "--scheduler", default="", metavar="ADDRESS", help="With a FILE: the workers of this dask scheduler do the runs."
 )
-@options.BACKEND
-@options.FACETS
-@options.OPTIONS
 @options.STORE
 @options.AS_JSON
 def campaign(
@@ -172,21 +102,12 @@ def campaign(
     """
     import msgspec
 
-    from kingslayer.config import RunConfig
     from kingslayer.harness.batch import campaign
-    from kingslayer.workloads import interval_s
 
     if flags["scheduler"] or any(name.endswith(".toml") for name in systems):
         return _night(systems, store, as_json, flags)
-    base = RunConfig(
-        system="", nodes=flags["nodes"], backend=flags["backend"], facets=flags["facets"], options=flags["options"],
-        seed=flags["seed"], time_limit_s=flags["time_limit"], rate=flags["rate"],
-    )  # fmt: skip
-    faults = [options.names(text) for text in nemeses]
-    configs = [
-        msgspec.structs.replace(each, interval_s=flags["interval"] or interval_s(each.workload))
-        for each in campaign.plan(systems, options.names(workloads), faults, flags["seeds"], base)
-    ]
+    faults = [split_names(text) for text in nemeses]
+    configs = campaign.plan(systems, split_names(workloads), faults, flags["seeds"], _values(flags))
     campaign.check(configs)
     outcomes = []
     try:
@@ -234,7 +155,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
 
 
 @click.command("clean")
-@options.HOSTS
+@options.of_run("hosts")
 def clean(hosts: str) -> None:
     """Remove containers, networks and folders of killed runs.
 

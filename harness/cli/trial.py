@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,28 +20,18 @@ _INDENT = 9
 
 @click.command("try")
 @click.argument("system")
-@options.BACKEND
-@click.option(
-    "--option",
-    "options",
-    multiple=True,
-    callback=options.pairs,
-    metavar="NAME=VALUE",
-    help="An option of the system.",
-)
-def trial(system: str, backend: str, options: dict[str, str]) -> int:
+@options.of_run("backend", "options")
+def trial(system: str, **flags: Any) -> int:
     """Find mistakes in the code that tests a system.
 
     This starts one node of SYSTEM (see `kingslayer run`), calls each method of each facet once, and loses requests and
     replies to see whether the clients send anything twice. It takes some seconds, and leaves nothing behind.
     """
-    from kingslayer.config import RunConfig
     from kingslayer.errors import ContractError
-    from kingslayer.harness.cluster.registry import split_system
+    from kingslayer.harness.cluster.configure import configure
     from kingslayer.harness.trial.run import try_system
 
-    name, version = split_system(system)
-    config = RunConfig(system=name, version=version, backend=backend, options=options, nodes=1)
+    config = configure(system, flags | {"nodes": 1, "seed": 0})
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())

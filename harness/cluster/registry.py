@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, UsageError, describe
 from kingslayer.harness.signals.hooks import hook
 from kingslayer.protocols import Backend, System
@@ -17,13 +18,16 @@ BACKENDS: Final[Mapping[str, str]] = {
     "docker": "kingslayer.clusters.backends.docker:DockerBackend",
     "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
     "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
-    "memory": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
+    "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
 }
 _WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
-"""The backend `memory` of a system whose servers are objects in this process, and which says `has_programs = False`."""
+"""The backend `simulated` of a system that says `has_programs = False`: its servers are objects in this process."""
 
 SSH: Final = "ssh"
 """The backend that needs hosts. It is never chosen without them."""
+
+SIMULATED: Final = "simulated"
+"""The backend whose time is virtual. Only there does a seed replay its run exactly."""
 
 SystemFactory = Callable[[str, Mapping[str, Any]], System]
 BackendFactory = Callable[..., Backend]
@@ -78,6 +82,25 @@ def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
         return found(version, options)
 
 
+def backend_name(name: str) -> str:
+    """Return the name of a backend. Users and systems may also call the simulated one "memory"."""
+    return SIMULATED if name == "memory" else name
+
+
+def is_simulated(config: RunConfig) -> bool:
+    """Return whether a run is done in virtual time.
+
+    Raises:
+        UsageError: there is no such system.
+    """
+    if config.hosts or config.replay:
+        return False
+    if config.backend:
+        return backend_name(config.backend) == SIMULATED
+    backends = make_system(config.system, config.version, {"seed": config.seed} | config.options).backends
+    return [*map(backend_name, backends)][:1] == [SIMULATED]
+
+
 def find_backend(name: str) -> BackendFactory:
     """Return the class of a backend.
 
@@ -85,7 +108,7 @@ def find_backend(name: str) -> BackendFactory:
         UsageError: there is no such backend.
     """
     try:
-        found: BackendFactory = _load(BACKENDS[name])
+        found: BackendFactory = _load(BACKENDS[backend_name(name)])
     except ModuleNotFoundError as error:
         raise UsageError(f"the backend {name} needs {error.name}", f"pip install 'kingslayer[{name}]'") from error
     except KeyError:
@@ -108,15 +131,16 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     """
     if hosts and wanted not in ("", SSH):
         raise UsageError(f"the backend {wanted} has no hosts", "leave out --hosts, or use --backend ssh")
-    wanted = SSH if hosts else wanted
-    names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
+    wanted = SSH if hosts else backend_name(wanted)
+    supported = [*map(backend_name, system.backends)]
+    names: Sequence[str] = (wanted,) if wanted else [name for name in supported if name != SSH]
     reasons = []
     for name in names:
-        if name not in system.backends:
+        if name not in supported:
             find_backend(name)
-            hint = f"choose one of its `backends`: {', '.join(system.backends)}"
+            hint = f"choose one of its `backends`: {', '.join(supported)}"
             raise UsageError(f"{system.name} does not run on {name}", hint)
-        is_plain = name == "memory" and not getattr(system, "has_programs", True)
+        is_plain = name == SIMULATED and not getattr(system, "has_programs", True)
         make: BackendFactory = _load(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
         backend = make(run_id, hosts) if name == SSH else make(run_id)
         unavailable = backend.probe()

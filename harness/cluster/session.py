@@ -87,7 +87,8 @@ class Session:
     def fill(self, config: RunConfig) -> RunConfig:
         """Return `config` with backend, version and families filled in, so that it replays exactly this run."""
         nemesis = tuple(expand(config.nemesis, left_out(config, self.backend, self.system)))
-        return msgspec.structs.replace(config, backend=self.backend.name, version=self.system.version, nemesis=nemesis)
+        backend = config.backend or self.backend.name
+        return msgspec.structs.replace(config, backend=backend, version=self.system.version, nemesis=nemesis)
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
         """Return the schedule of a run on this system and backend. Tell the observer which faults it has.

@@ -1,58 +1,82 @@
-"""From the text of the plugin's options to the configuration of the runs."""
+"""The options of the pytest plugin. Most of them are options of a run, which config.RunConfig declares."""
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Callable, Mapping
-from typing import TypeVar
+import argparse
+from pathlib import Path
+from typing import Any, Final
 
-from kingslayer.config import RunConfig, families
-from kingslayer.errors import UsageError
-from kingslayer.harness.cluster.registry import split_system
+import pytest
 
-Number = TypeVar("Number", int, float)
+from kingslayer.config import OPTIONS
+
+_OF_RUNS: Final = {key: option for key, option in OPTIONS.items() if key not in ("workload", "schedule")}
+"""The options that a session gives to all of its runs. Each test chooses the others."""
+_HELP: Final = {
+    **{option.pytest_flag: (option.metavar, option.help) for option in _OF_RUNS.values()},
+    "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),
+    "--cluster-system": ("NAME", "The system to test: etcd, etcd:3.5.1, or module:Class for your own."),
+    "--cluster-store": ("DIR", "The folder that keeps the runs."),
+}
+_DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
+_MATRIX: Final = "Run each workload under each family of faults alone, and without faults."
 
 
-def run_config(values: Mapping[str, str | None]) -> RunConfig:
-    """Return the configuration that every run of the session starts from.
+def declare(parser: pytest.Parser) -> None:
+    """Declare the options. Each has a twin in the ini file."""
+    group = parser.getgroup("kingslayer", "consistency tests on a real cluster (kingslayer)")
+    try:
+        for flag, (metavar, text) in _HELP.items():
+            default = f" Default: {_DEFAULTS[flag]}." if flag in _DEFAULTS else ""
+            group.addoption(flag, metavar=metavar, help=text.replace("%", "%%") + default)
+        group.addoption("--cluster-matrix", action="store_true", help=_MATRIX)
+    except (ValueError, argparse.ArgumentError) as error:
+        raise taken(error) from error
+    for flag in _HELP:
+        parser.addini(_ini_name(flag), f"same as {flag}", default=None)
+    parser.addini("cluster_matrix", "same as --cluster-matrix", "bool", default=False)
+    parser.addini("cluster_testpaths", "what `pytest --cluster=N` runs when no path is given", "paths", default=[])
 
-    Args:
-        values: of the options, by name, such as "cluster-seed".
 
-    Raises:
-        UsageError: a value is wrong.
-    """
-    system, version = split_system(values["cluster-system"] or "")
-    seed = values["cluster-seed"]
-    return RunConfig(
-        system=system,
-        version=version,
-        nodes=_number("cluster", values["cluster"], int, 1),
-        backend=values["cluster-backend"] or "",
-        hosts=values["cluster-hosts"] or "",
-        nemesis=families(values["cluster-nemesis"] or ""),
-        facets=_varieties(values["cluster-facet"] or ""),
-        time_limit_s=_number("cluster-time-limit", values["cluster-time-limit"], float, 0.1),
-        seed=secrets.randbelow(10**6) if seed is None else _number("cluster-seed", seed, int, 0),
+def taken(error: Exception) -> pytest.UsageError:
+    """Return the error for an option that somebody else has declared, too."""
+    return pytest.UsageError(
+        f"a conftest or another plugin defines an option that kingslayer defines, too: {error}\n"
+        "  hint: rename that option, or run pytest with -p no:kingslayer"
     )
 
 
-def _varieties(text: str) -> dict[str, str]:
-    """Return the implementation of each facet in "lock=recipe,election=native"."""
-    found = {}
-    for word in filter(None, map(str.strip, text.split(","))):
-        name, equals, variety = word.partition("=")
-        if not (name and equals and variety):
-            raise UsageError(f"--cluster-facet={text}: {word!r} is not NAME=VARIETY", "write it like lock=recipe")
-        found[name] = variety
-    return found
+def value(config: pytest.Config, flag: str) -> str | None:
+    """Return an option's value from the command line, else from the ini file, else its default."""
+    given: str | None = config.getoption(flag)
+    if given is None:
+        given = config.getini(_ini_name(flag))
+    return _DEFAULTS.get(flag) if given is None else given
 
 
-def _number(name: str, given: str | None, kind: Callable[[str], Number], least: Number) -> Number:
-    try:
-        value = kind(given or "")
-    except ValueError:
-        raise UsageError(f"--{name}={given} is not a number", f"write it like --{name}={max(least, 5)}") from None
-    if not value >= least:
-        raise UsageError(f"--{name}={given} is too small", f"give {least} or more")
-    return value
+def store(config: pytest.Config) -> Path:
+    """Return the store's path. In an ini file it is relative to pytest's root folder."""
+    base = config.rootpath if config.getoption("--cluster-store") is None else config.invocation_params.dir
+    return base / str(value(config, "--cluster-store"))
+
+
+def system(config: pytest.Config) -> str:
+    """Return the system of the session, as the user typed it."""
+    return value(config, "--cluster-system") or ""
+
+
+def of_runs(config: pytest.Config) -> dict[str, Any]:
+    """Return the values that the session gives to the options of its runs, by key.
+
+    Raises:
+        UsageError: one is wrong.
+    """
+    from kingslayer.harness.cluster.configure import read_options
+
+    given = {key: value(config, option.pytest_flag) for key, option in _OF_RUNS.items()}
+    given["nodes"] = given["nodes"] or None
+    return read_options(given, lambda option: option.pytest_flag)
+
+
+def _ini_name(flag: str) -> str:
+    return flag.removeprefix("--").replace("-", "_")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import inspect
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -11,12 +12,13 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from kingslayer.config import RunConfig, families
+from kingslayer import workloads
+from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
 from kingslayer.harness.batch import search
-from kingslayer.harness.batch.search import VIRTUAL
 from kingslayer.harness.cluster import session
-from kingslayer.harness.cluster.registry import split_system
+from kingslayer.harness.cluster.configure import read_options
+from kingslayer.harness.cluster.registry import SIMULATED, backend_name, split_system
 from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
@@ -27,7 +29,7 @@ from kingslayer.nemesis.schedule.run_plan import expand
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
 """Shorter faults, with the quiet after them, hardly disturb a cluster."""
-_SIMULATE: Final = f'add backend="{VIRTUAL}", or choose the cluster by options of pytest'
+_SIMULATE: Final = f'add backend="{SIMULATED}", or choose the cluster by options of pytest'
 
 
 class RunWorkload:
@@ -39,6 +41,7 @@ class RunWorkload:
         store: the folder that keeps simulated runs.
         cluster: of the session; None without `--cluster`.
         given: options of the command line that the line to replay a test repeats.
+        interval_s: the value of `--cluster-interval`, if it was given.
     """
 
     def __init__(
@@ -48,50 +51,28 @@ class RunWorkload:
         store: Path,
         cluster: StandingCluster | None = None,
         given: Sequence[str] = (),
+        interval_s: float | None = None,
     ) -> None:
         self._config = config
         self._item = item
         self._store = store
         self._cluster = cluster
         self._given = given
+        self._interval_s = interval_s
         self._runs = 0
 
     def __call__(
-        self,
-        workload: str = "register",
-        *,
-        nemesis: str | Sequence[str] | None = None,
-        time_limit: float | None = None,
-        options: Mapping[str, Any] | None = None,
-        concurrency: int | None = None,
-        rate: float | None = None,
-        op_timeout: float | None = None,
-        interval: float | None = None,
-        seed: int | None = None,
-        schedule: str | Path = "",
-        system: str | None = None,
-        backend: str | None = None,
-        nodes: int | None = None,
-        seeds: int = 1,
+        self, workload: str = "register", *, system: str | None = None, seeds: int = 1, **given: Any
     ) -> Result:
         """Start the system without data, run a workload on it under faults, and check what the clients saw.
 
-        The options of pytest give the defaults.
-
         Args:
             workload: its name.
-            nemesis: families of faults, such as "partition,kill", "common" (partition, pause and kill), "all" (all that
-                are possible) or "none". It can also be a list of names, or a file in the schedule language.
-            time_limit: seconds for which clients send operations.
-            options: of the workload and of the system.
-            concurrency: number of clients.
-            rate: operations a second of all clients together. 0 means as fast as the system answers.
-            op_timeout: seconds after which the outcome of an operation counts as unknown.
-            interval: mean seconds from one fault to the next. By default each family gets its turn if there is time.
-            seed: of the run. By default it follows from `--cluster-seed` and the test's id.
-            schedule: a file with faults to replay.
-            system, backend, nodes: with the backend "memory", this system is simulated, and needs no `--cluster`.
+            system: with `backend="simulated"`, this system is simulated, and needs no `--cluster`.
             seeds: do simulated runs with so many seeds, from `seed` on, until one is invalid.
+            given: options of `kingslayer run`, such as `nemesis="partition,kill"`, `time_limit=20` or
+                `options={"keys": 1}`. The options of pytest give the defaults. By default the `seed` follows from
+                `--cluster-seed` and the test's id, and the `interval` is short enough to give each family its turn.
 
         Returns:
             The run: its summary, history and folder. Of several, the first one that is invalid, or else the first one.
@@ -102,30 +83,29 @@ class RunWorkload:
             UsageError: a name or an option is wrong.
         """
         __tracebackhide__ = True
-        default = self._config
-        faults = default.nemesis if nemesis is None else families(nemesis)
-        limit = default.time_limit_s if time_limit is None else time_limit
-        usual_s = min(default.interval_s, _interval_s(limit, len(expand(faults))))
-        changes = {
-            "workload": workload,
-            "nemesis": faults,
-            "time_limit_s": limit,
-            "interval_s": usual_s if interval is None else interval,
-            "options": dict(options or {}),
-            "concurrency": concurrency,
-            "rate": rate,
-            "nodes": nodes,
-            "op_timeout_s": op_timeout,
-            "seed": self._derived_seed() if seed is None else seed,
-            "schedule": str(schedule),
-        }
+        values = read_options(given | {"workload": workload}, any_range=True)
+        config = self._configure(values)
         self._runs += 1
-        config = msgspec.structs.replace(default, **{name: each for name, each in changes.items() if each is not None})
-        if backend == VIRTUAL:
-            return self._simulate(config, system or default.system, seeds)
-        if backend or system or nodes or seeds != 1:
-            raise UsageError("system, backend, nodes and seeds are for simulated runs", _SIMULATE)
+        if backend_name(values.get("backend", "")) == SIMULATED:
+            return self._simulate(config, system or config.system, seeds)
+        fixed = [key for key, value in values.items() if value and OPTIONS[key].of_cluster]
+        if fixed := [*fixed, *["system"] * bool(system), *["seeds"] * (seeds != 1)]:
+            raise UsageError(f"only simulated runs can choose their own {' and '.join(fixed)}", _SIMULATE)
         return self._run(config, self._on_cluster, self._replay())
+
+    def _configure(self, values: Mapping[str, Any]) -> RunConfig:
+        """Return the configuration of the session, changed by the keywords of one call."""
+        session = self._config
+        merged = {
+            key: getattr(session, each.field) | values.get(key, {})
+            for key, each in OPTIONS.items()
+            if each.kind is dict
+        }
+        changes = {"seed": self._derived_seed(), **values, **merged}
+        config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
+        in_turn_s = _interval_s(config.time_limit_s, len(expand(config.nemesis)))
+        usual_s = self._interval_s or min(workloads.interval_s(config.workload), in_turn_s)
+        return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s))
 
     def _on_cluster(self, config: RunConfig) -> Result:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
@@ -139,7 +119,7 @@ class RunWorkload:
         if seeds < 1:
             raise UsageError(f"seeds={seeds} is not possible", "give 1 or more")
         name, version = split_system(system)
-        config = msgspec.structs.replace(config, system=name, version=version, backend=VIRTUAL, hosts="")
+        config = msgspec.structs.replace(config, system=name, version=version, hosts="")
         return self._run(config, lambda config: self._search(config, seeds), "")
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
@@ -182,6 +162,18 @@ class RunWorkload:
 
     def _replay(self) -> str:
         return test_command(self._test(), self._pyargs, self._config, self._given)
+
+
+def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
+    """Return a signature with a keyword for each option of a run in place of its last parameter."""
+    *named, _ = signature.parameters.values()
+    keywords = [
+        inspect.Parameter(key, inspect.Parameter.KEYWORD_ONLY, default=None) for key in OPTIONS if key != "workload"
+    ]
+    return signature.replace(parameters=[*named, *keywords])
+
+
+vars(RunWorkload.__call__)["__signature__"] = _with_keywords(inspect.signature(RunWorkload.__call__))  # for help()
 
 
 def require_valid(result: Result, replay: str) -> None:

@@ -12,18 +12,18 @@ import logging
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
 from kingslayer import nemesis, workloads
-from kingslayer.config import RunConfig
+from kingslayer.config import RunConfig, pytest_words
 from kingslayer.errors import ClusterError, HarnessError
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.session import Session
 from kingslayer.harness.cluster.standing import StandingCluster
-from kingslayer.harness.plugin import cases
+from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
-from kingslayer.harness.plugin.options import run_config
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
@@ -64,24 +64,25 @@ class ClusterSession:
         session: the system and the backend.
         config: the configuration from which every run starts.
         store: the folder that keeps the runs.
-        given: options of the command line that the line to replay a test repeats.
-        chosen: whether `config.nemesis` was asked for. Otherwise the suite uses every family that is possible.
+        values: of the options that were given, by key. Without "nemesis", the suite uses every possible family.
         matrix: whether each workload runs under each family alone.
     """
 
     def __init__(
-        self, session: Session, config: RunConfig, store: Path, given: Sequence[str], *, chosen: bool, matrix: bool
+        self, session: Session, config: RunConfig, store: Path, values: Mapping[str, Any], *, matrix: bool
     ) -> None:
         self.config = session.fill(config)
-        self._given = given
+        repeated = {key: value for key, value in values.items() if key not in ("nodes", "backend", "seed")}
+        self._given = [*pytest_words(repeated), *(["--cluster-matrix"] if matrix else [])]
+        self._interval_s = values.get("interval")
         self._store = store
         self._session = session
-        self._chosen = chosen
+        self._chosen = "nemesis" in values
         self._matrix = matrix
         self._shipped = False
         missing = left_out(self.config, session.backend, session.system)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
-        self._families = self.config.nemesis if chosen else possible
+        self._families = self.config.nemesis if self._chosen else possible
         named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any
         parts = nemesis.parts_for(self._families if named else possible)
         self._cluster = StandingCluster(session, config, store, Log(), parts)
@@ -107,7 +108,7 @@ class ClusterSession:
 
     def runner(self, item: pytest.Item) -> RunWorkload:
         """Return the function with which a test runs workloads."""
-        return RunWorkload(self.config, item, self._store, self._cluster, self._given)
+        return RunWorkload(self.config, item, self._store, self._cluster, self._given, self._interval_s)
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
@@ -151,12 +152,12 @@ def _runs(reporter: pytest.TerminalReporter) -> Iterator[RunProperties]:
         yield from runs_of(properties)
 
 
-def open_session(values: Mapping[str, str | None], *, matrix: bool = False) -> ClusterSession:
+def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSession:
     """Choose the system and the backend, and prepare this process. The machines start later.
 
     Args:
-        values: of the options, by name, such as "cluster-seed".
-        matrix: whether `--cluster-matrix` is given.
+        pytest_config: has the options.
+        seed: that the controller of pytest-xdist has drawn; None outside of its workers.
 
     Raises:
         pytest.UsageError: a value is wrong.
@@ -164,15 +165,13 @@ def open_session(values: Mapping[str, str | None], *, matrix: bool = False) -> C
     """
     Downloads.show()
     try:
-        config = run_config(values)
+        values = options.of_runs(pytest_config) | ({} if seed is None else {"seed": seed})
+        config = configure(options.system(pytest_config), values)
         plan_run(config)  # wrong names of faults are reported before anything starts
         session = Session.open(config, Log())
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
-    repeated = ("cluster-facet", "cluster-nemesis", "cluster-time-limit")
-    given = [f"--{name}={value}" for name in repeated if (value := values[name]) is not None]
-    given += ["--cluster-matrix"] if matrix else []
-    chosen = values["cluster-nemesis"] is not None
-    return ClusterSession(session, config, Path(str(values["cluster-store"])), given, chosen=chosen, matrix=matrix)
+    matrix = pytest_config.option.cluster_matrix or pytest_config.getini("cluster_matrix")
+    return ClusterSession(session, config, options.store(pytest_config), values, matrix=matrix)

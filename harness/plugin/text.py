@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,6 +12,7 @@ from kingslayer.config import RunConfig
 from kingslayer.harness.run.runner import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
 from kingslayer.printable import visible
+from kingslayer.quoting import command_line
 from kingslayer.reports.text import explain, name_of
 from kingslayer.terminal import columns
 
@@ -130,12 +130,10 @@ def test_command(test: str, pyargs: bool, config: RunConfig, given: Iterable[str
         config: of the session.
         given: more options of the plugin to repeat.
     """
-    system = f"{config.system}:{config.version}" if config.version else config.system
     words = ["pytest", *(["--pyargs"] if pyargs else []), test, f"--cluster={config.nodes}"]
-    words += [f"--cluster-system={system}", f"--cluster-backend={config.backend}"]
-    words += [f"--cluster-hosts={config.hosts}"] if config.hosts else []
+    words += [f"--cluster-system={config.system_and_version()}", f"--cluster-backend={config.backend}"]
     words += given
-    return shlex.join([*words, f"--cluster-seed={config.seed}"])
+    return command_line([*words, f"--cluster-seed={config.seed}"])
 
 
 def near(path: Path) -> str:

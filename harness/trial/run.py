@@ -16,6 +16,7 @@ from kingslayer.facets import Facet
 from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
 from kingslayer.harness.cluster.client_processes.child import Address
 from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.registry import SIMULATED
 from kingslayer.harness.cluster.session import Session, check_options
 from kingslayer.harness.run.runner import Observer
 from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
@@ -115,7 +116,7 @@ async def _call(name: str, make: Make, observer: Observer) -> Calls:
 async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster) -> None:
     """Prove that the clients send each request once."""
     node = cluster.nodes[NODE]
-    ports = [] if cluster.backend.name == "memory" else await ports_of(node)
+    ports = [] if cluster.backend.name == SIMULATED else await ports_of(node)
     if not ports:
         for calls, _ in tried:
             calls.skipped.append("whether requests are sent once is not known: the node has no network")

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from kingslayer.errors import UsageError
+from kingslayer.limits import RUN_S_MAX
+from kingslayer.option import Option, options_of, split_names
+from kingslayer.quoting import command_line
 
 MAELSTROM = "maelstrom"
 """The `system` of the runs of `kingslayer maelstrom test`."""
@@ -18,47 +21,89 @@ MAELSTROM = "maelstrom"
 class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     """All settings of a run. The same settings, with the same seed, plan the same operations and faults.
 
+    This is the one declaration of a run's options: a field with an `Option` is a flag of `run` and `campaign`, a key of
+    a night, an option and a keyword in pytest, and a part of the replay line. docs/reference.md lists them.
+
     Attributes:
         system: its name without the version, or "module:Class" for a system of your own.
         version: of the system. "" is its default.
-        nodes: number of nodes.
-        backend: where the nodes run. "" chooses the first backend that works.
-        hosts: for the backend ssh, the names of the machines, or a file that describes them.
-        workload: name of the workload.
-        nemesis: families of faults; empty for a run without faults. "common" stands for partition, pause and kill, and
-            "all" for every family, without those that the run cannot have. Or one file in the schedule language
-            (docs/how-to-schedule.md), whose name ends with .toml.
-        time_limit_s: how long the clients run, without the start, the last heals and the final operations.
-        concurrency: number of clients.
-        rate: operations per second of all clients together. 0 is no limit.
-        op_timeout_s: after this time an operation is cancelled, and its outcome is unknown.
-        interval_s: average time from one fault to the next.
-        seed: of all random choices.
-        facets: chosen varieties of facets, such as {"lock": "recipe"}.
-        options: of the workload and of the system, such as {"reads": "serializable"}.
-        client_processes: number of processes that hold the clients. 0 keeps them in the harness, unless a fault
-            freezes them.
-        schedule: file with the exact faults of the run. "" plans them from the seed.
         replay: the command line of a run that `kingslayer run` cannot do.
     """
 
     system: str
     version: str = ""
-    nodes: int = 5
-    backend: str = ""
-    hosts: str = ""
-    workload: str = "register"
-    nemesis: tuple[str, ...] = ()
-    time_limit_s: float = 60.0
-    concurrency: int = 20
-    rate: float = 500.0
-    op_timeout_s: float = 1.0
-    interval_s: float = 6.0
-    seed: int = 0
-    facets: dict[str, str] = {}
-    options: dict[str, Any] = {}
-    client_processes: int = 0
-    schedule: str = ""
+    nodes: Annotated[
+        int, Option("Number of nodes.", least=1, most=254, by_default="5, or all --hosts", of_cluster=True)
+    ] = 5
+    workload: Annotated[str, Option("What the clients do. `kingslayer workloads` lists the choices.", "NAME")] = (
+        "register"
+    )
+    nemesis: Annotated[
+        tuple[str, ...],
+        Option(
+            "Faults to inject: names such as partition,clock (`kingslayer nemeses` lists them); common, which is "
+            "partition, pause and kill; all; none; or a FILE.toml with a schedule.",
+            "FAULTS",
+            by_default="common",
+        ),
+    ] = ()
+    time_limit_s: Annotated[
+        float, Option("How long the clients run operations.", "SECONDS", least=0.1, most=RUN_S_MAX)
+    ] = 60.0
+    concurrency: Annotated[int, Option("Number of clients.", least=1, most=10_000)] = 20
+    rate: Annotated[float, Option("Operations per second of all clients together. 0: no limit.", least=0)] = 500.0
+    op_timeout_s: Annotated[
+        float,
+        Option(
+            "When the client gives up an operation. Its outcome is then unknown (info).",
+            "SECONDS",
+            least=0.01,
+            most=RUN_S_MAX,
+        ),
+    ] = 1.0
+    interval_s: Annotated[
+        float,
+        Option(
+            "Average time from one fault to the next.",
+            "SECONDS",
+            least=0.01,
+            most=RUN_S_MAX,
+            by_default="6; 3 where leases expire",
+        ),
+    ] = 6.0
+    seed: Annotated[int, Option("Seed of all random choices.", by_default="a new one")] = 0
+    backend: Annotated[
+        str,
+        Option(
+            "Where nodes run: docker, netns, ssh or simulated. By default the first that works.",
+            "NAME",
+            of_cluster=True,
+        ),
+    ] = ""
+    hosts: Annotated[
+        str,
+        Option(
+            "Your machines, which become the nodes: a,b,c or a FILE.toml. They are reached over SSH.",
+            "NAMES|FILE",
+            of_cluster=True,
+            is_path=True,
+        ),
+    ] = ""
+    client_processes: Annotated[
+        int, Option("Number of separate processes that hold the clients. By default none.", least=0, most=99)
+    ] = 0
+    schedule: Annotated[str, Option("Inject exactly the faults of this schedule.json.", "FILE")] = ""
+    facets: Annotated[
+        dict[str, str],
+        Option(
+            "Which variety of a facet to use, such as lock=recipe. `kingslayer systems` lists them.",
+            "NAME=VARIETY",
+            singular="facet",
+        ),
+    ] = {}
+    options: Annotated[
+        dict[str, Any], Option("An option of the workload or of the system.", "NAME=VALUE", singular="option")
+    ] = {}
     replay: str = ""
 
     def __post_init__(self) -> None:
@@ -67,10 +112,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         Raises:
             UsageError: there is one.
         """
-        for name in ("time_limit_s", "rate", "op_timeout_s", "interval_s"):
-            value = getattr(self, name)
-            if not 0 <= value < math.inf:
-                raise UsageError(f"the {name.removesuffix('_s').replace('_', ' ')} is {value}", "give a finite number")
+        for key, option in OPTIONS.items():
+            if option.kind is float and not 0 <= (value := getattr(self, option.field)) < math.inf:
+                raise UsageError(f"the {key.replace('_', ' ')} is {value}", "give a finite number")
 
     def name(self) -> str:
         """Return what the run tests, such as etcd-3.5.1-register."""
@@ -84,36 +128,41 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Return the name of a facet in its chosen variety, such as "lock=recipe"."""
         return f"{name}={self.facets[name]}" if name in self.facets else name
 
-    def command(self) -> str:
-        """Return the command line that replays this run."""
+    def system_and_version(self) -> str:
+        """Return the system as users type it, such as "etcd:3.5.1"."""
+        return f"{self.system}:{self.version}" if self.version else self.system
+
+    def given(self) -> dict[str, Any]:
+        """Return the options that a replay of this run must give, by key."""
+        values = {key: getattr(self, option.field) for key, option in OPTIONS.items()}
+        if self.schedule and not self.nemesis:
+            del values["nemesis"]
+        return {key: value for key, value in values.items() if not OPTIONS[key].is_implied(value)}
+
+    def words(self) -> list[str]:
+        """Return the command that replays this run, word by word."""
         if self.replay:
-            return self.replay
-        name = f"{self.system}:{self.version}" if self.version else self.system
-        words = ["kingslayer", "run", name, "--nodes", str(self.nodes), "--workload", self.workload]
-        if self.nemesis or not self.schedule:
-            words += ["--nemesis", ",".join(self.nemesis) or "none"]
-        words += ["--time-limit", f"{self.time_limit_s:.15g}", "--concurrency", str(self.concurrency)]
-        words += ["--rate", f"{self.rate:.15g}", "--op-timeout", f"{self.op_timeout_s:.15g}"]
-        words += ["--interval", f"{self.interval_s:.15g}", "--seed", str(self.seed)]
-        if self.backend:
-            words += ["--backend", self.backend]
-        if self.hosts:
-            words += ["--hosts", self.hosts]
-        if self.client_processes:
-            words += ["--client-processes", str(self.client_processes)]
-        if self.schedule:
-            words += ["--schedule", self.schedule]
-        for facet, variety in self.facets.items():
-            words += ["--facet", f"{facet}={variety}"]
-        for option, value in self.options.items():
-            words += ["--option", f"{option}={value}"]
-        return shlex.join(words)
+            return shlex.split(self.replay)
+        words = [word for key, value in self.given().items() for word in OPTIONS[key].words(value)]
+        return ["kingslayer", "run", self.system_and_version(), *words]
+
+    def command(self) -> str:
+        """Return the command line that replays this run, for people to paste into a shell."""
+        return self.replay or command_line(self.words())
+
+
+OPTIONS: Final = options_of(RunConfig)
+"""The options of a run, by key."""
+
+
+def pytest_words(values: Mapping[str, Any]) -> list[str]:
+    """Return the arguments of pytest that give options these values."""
+    return [f"{OPTIONS[key].pytest_flag}={','.join(OPTIONS[key].texts(value))}" for key, value in values.items()]
 
 
 def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:
     """Return the families of faults in "partition,kill" or in a sequence of names. "none" is no family."""
-    names = nemesis.split(",") if isinstance(nemesis, str) else nemesis
-    return tuple(dict.fromkeys(name for name in map(str.strip, names) if name and name != "none"))
+    return split_names(nemesis)
 
 
 class When(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

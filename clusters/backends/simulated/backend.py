@@ -162,7 +162,7 @@ class SimulatedBackend(MemoryBackend):
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
-            hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="memory") simulate'
+            hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="simulated") simulate'
             raise UsageError("simulated programs need a run of their own", hint)
         leftovers.sweep_files()
         self._files = self._files or ActiveRun(self._run_id)

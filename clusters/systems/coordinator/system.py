@@ -80,7 +80,7 @@ class Coordinator(MemberSystem):
         "keyspace": "CoordinatorKeyspace",
     }
     port = CLIENT_PORT
-    backends = ("docker", "netns", "memory")
+    backends = ("docker", "netns", "simulated")
     log_patterns: ClassVar = {
         "unexpected error": rf"^(?!.*({_NO_MEMORY}))[\w.]*(Error|Exception)\b",  # the end of a traceback
         "corruption": " damaged data: ",

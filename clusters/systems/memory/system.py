@@ -60,7 +60,7 @@ class Memory:
     name = "memory"
     summary = "a coordinator in this process, correct or with a bug (--option bug=NAME); it needs no cluster"
     versions: ClassVar = ("1",)
-    backends: Sequence[str] = ("memory",)
+    backends: Sequence[str] = ("simulated",)
     has_programs = False
     options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS)}
     bugs: ClassVar[Mapping[str, str]] = {name: summary(bug) for name, bug in BUGS.items()}

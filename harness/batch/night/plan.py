@@ -5,22 +5,23 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from kingslayer import workloads
-from kingslayer.config import RunConfig, families
+from kingslayer.config import OPTIONS, RunConfig, families
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.children import combination
+from kingslayer.harness.cluster.configure import read_options
 from kingslayer.harness.cluster.registry import make_system
 from kingslayer.nemesis.schedule.language import SUFFIX
+from kingslayer.option import Option
 
 T = TypeVar("T")
 Count = Annotated[int, Meta(ge=1, le=10**9)]
@@ -28,23 +29,19 @@ Positive = Annotated[float, Meta(gt=0, le=1e6)]
 Names = Annotated[tuple[str, ...], Meta(min_length=1)]
 
 
+KEYS: Final = tuple(key for key in OPTIONS if key not in ("workload", "nemesis", "seed", "schedule"))
+"""The options of a run that a table [[runs]] can give. The night chooses the others."""
+TIME_LIMIT_S: Final = 30.0
+
+
 class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One table [[runs]]: each system with each workload and each choice of faults. The limits are those of `run`."""
+    """One table [[runs]] without its KEYS: each system with each workload and each choice of faults."""
 
     systems: Names
     workloads: tuple[str, ...] = ()
     faults: Names = ("common",)
     seeds: Count | None = None
     weight: Positive = 1.0
-    nodes: Annotated[int, Meta(ge=1, le=99)] = 5
-    time_limit: Annotated[float, Meta(ge=0.1)] = 30.0
-    concurrency: Annotated[int, Meta(ge=1, le=10_000)] = 20
-    rate: Annotated[float, Meta(ge=0)] = 500.0
-    op_timeout: Annotated[float, Meta(ge=0.01)] = 1.0
-    interval: Annotated[float, Meta(ge=0.5)] | None = None
-    backend: str = ""
-    facets: dict[str, str] = {}
-    options: dict[str, str | int | float] = {}
 
 
 class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -93,14 +90,16 @@ def series_of(night: Night, path: Path) -> list[Series]:
     found: dict[str, Series] = {}
     for number, table in enumerate(night.runs, 1):
         try:
-            runs = msgspec.convert(night.defaults | table, Runs)
+            given = {"time_limit": TIME_LIMIT_S} | night.defaults | table
+            runs = msgspec.convert({key: value for key, value in given.items() if key not in KEYS}, Runs)
+            values = read_options({key: value for key, value in given.items() if key in KEYS})
             seeds = runs.seeds or (None if night.minutes else 1)
-            for config in _configs(runs, path.parent):
+            for config in _configs(runs, values, path.parent):
                 if config.command() in found:
                     raise UsageError(f"{' '.join(combination(config))} is there twice", "use `weight` or `seeds`")
                 found[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
-            hint = f"the keys are {', '.join(Runs.__struct_fields__)}"
+            hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
             raise UsageError(f"{path}: [[runs]] number {number}, or [defaults]: {error}", hint) from None
         except UsageError as error:
             raise UsageError(f"{path}: [[runs]] number {number}: {error.message}", error.hint) from None
@@ -108,16 +107,18 @@ def series_of(night: Night, path: Path) -> list[Series]:
     return [each if counts[combination(each.config)] > 1 else each._replace(variant="") for each in found.values()]
 
 
-def _configs(runs: Runs, folder: Path) -> Iterator[RunConfig]:
-    base = RunConfig(
-        system="", nodes=runs.nodes, backend=runs.backend, time_limit_s=runs.time_limit, concurrency=runs.concurrency,
-        rate=runs.rate, op_timeout_s=runs.op_timeout, facets=runs.facets,
-        options={name: str(value) for name, value in runs.options.items()},
-    )  # fmt: skip
+def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[RunConfig]:
+    values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
-    for config in campaign.plan(runs.systems, runs.workloads, faults, 1, base):
-        version = make_system(config.system, config.version, config.options).version
-        yield replace(config, version=version, interval_s=runs.interval or workloads.interval_s(config.workload))
+    for config in campaign.plan(runs.systems, runs.workloads, faults, 1, values):
+        yield replace(config, version=make_system(config.system, config.version, config.options).version)
+
+
+def _as_typed(option: Option, value: Any, folder: Path) -> Any:
+    """Return a value of the file in `folder` as it would come from the command line."""
+    if option.kind is dict:
+        return {name: str(each) for name, each in msgspec.convert(value, dict[str, str | int | float]).items()}
+    return str(folder / value) if option.is_path and (folder / value).is_file() else value
 
 
 def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import re
-import shlex
 from collections.abc import Sequence
+from typing import Final
 
-from kingslayer.config import RunConfig
-from kingslayer.harness.batch.children import combination
-from kingslayer.harness.batch.search import VIRTUAL
+from kingslayer.config import OPTIONS, RunConfig, pytest_words
 from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
+from kingslayer.quoting import command_line, python_docstring, python_literal
+
+_SET_APART: Final = ("workload", "nemesis", "interval", "schedule")
+"""The options that are no plain keywords of the test. Its schedule says when each fault comes."""
 
 
 def name_of(config: RunConfig, kind: str) -> str:
@@ -28,28 +30,25 @@ def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int)
         rates: sentences for the header.
         repeats: the number of runs.
     """
-    config, system = case.config, combination(case.config)[0]
-    given: dict[str, object] = {
-        "time_limit": config.time_limit_s, "concurrency": config.concurrency, "rate": config.rate,
-        "op_timeout": config.op_timeout_s, "seed": config.seed, "options": config.options,
-    }  # fmt: skip
-    words = [f"--cluster-facet={','.join(map(config.facet, config.facets))}"] if config.facets else []
-    if is_virtual := config.backend == VIRTUAL:
-        given |= {"system": system, "backend": VIRTUAL, "nodes": config.nodes, "seeds": repeats}
+    config, system = case.config, case.config.system_and_version()
+    given = {key: value for key, value in config.given().items() if key not in _SET_APART}
+    words = []
+    if is_virtual := is_simulated(config):
+        given |= {"system": system, "backend": SIMULATED, "seeds": repeats}
     else:
-        faults = ",".join(dict.fromkeys(step.kind for step in case.steps)) or "none"
-        words += [f"--cluster={config.nodes}", f"--cluster-system={system}", f"--cluster-nemesis={faults}"]
-        words.append(f"--cluster-hosts={config.hosts}" if config.hosts else f"--cluster-backend={config.backend}")
-    arguments = [f"{key}={json.dumps(value)}" for key, value in given.items() if value != {}]
-    arguments = [json.dumps(config.workload), 'schedule=Path(__file__).with_suffix(".json")', *arguments]
+        of_session = {key: given.pop(key) for key in [*given] if OPTIONS[key].of_cluster}
+        of_session["nemesis"] = tuple(dict.fromkeys(step.kind for step in case.steps))
+        words = [f"--cluster-system={system}", *pytest_words(of_session)]
+    arguments = [f"{key}={python_literal(value)}" for key, value in given.items()]
+    arguments = [python_literal(config.workload), 'schedule=Path(__file__).with_suffix(".json")', *arguments]
     call = ["run_workload(", *(f"    {each}," for each in arguments), ")"]
     body = call if is_virtual else [f"for _ in range({repeats}):", *(f"    {line}" for line in call)]
     header = "\n".join([f"{system}, workload {config.workload}: {kind}.", "", *rates, ""])
     header += f"\n`kingslayer shrink` wrote this test. Run it in its folder with:\n\n    pytest {name}.py"
-    header += f" \\\n        {shlex.join(words)}" if words else ""
+    header += f" {command_line(words)}" if words else ""
     lines = [
-        'r"""' + header.replace('"', "'"),
-        '"""\n\nfrom pathlib import Path\n\n',
+        python_docstring(f"{header}\n"),
+        "\nfrom pathlib import Path\n\n",
         f"def {name}(run_workload):",
         f'    """At that rate, {repeats} runs miss the anomaly less than once in 100 times."""',
         *(f"    {line}" for line in body),

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from kingslayer.config import Schedule
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.harness.batch.children import Children
-from kingslayer.harness.batch.search import VIRTUAL
 from kingslayer.harness.batch.shrink import regression
 from kingslayer.harness.batch.shrink.cases import Case, fault_name
 from kingslayer.harness.batch.shrink.rates import Rate
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
 from kingslayer.harness.cluster import session
+from kingslayer.harness.cluster.registry import is_simulated
 from kingslayer.harness.run.store import SCHEDULE, RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.verdict import Summary
@@ -74,7 +74,7 @@ class _Trials:
             schedule = RunFolder(Path(store)).write_json(SCHEDULE, Schedule(case.steps))
             config = replace(case.config, schedule=str(schedule))
             session.check_run(config)
-            seeds = [config.seed + number * (config.backend == VIRTUAL) for number in numbers]
+            seeds = [config.seed + number if is_simulated(config) else config.seed for number in numbers]
             outcomes = [*threads.map(lambda seed: self.children.run(replace(config, seed=seed), Path(store)), seeds)]
         if self.children.is_stopped:
             raise Interrupted("stopped before a test was written", "--minutes limits the time")
@@ -116,7 +116,7 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
             rates.append(f"It appeared in {trials.measure(case.without([step]))} runs without the {fault_name(step)}.")
     if not shrinker.is_minimal:
         rates.append("The time was over before all smaller runs were tried.")
-    repeats = max(rate.repeats, FINAL_RUNS) if case.config.backend == VIRTUAL else rate.repeats
+    repeats = max(rate.repeats, FINAL_RUNS) if is_simulated(case.config) else rate.repeats
     name = _free_name(to, regression.name_of(case.config, kind))
     RunFolder(to).write_json(f"{name}.json", Schedule(case.steps))
     return Shrunk(rates, RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats)))

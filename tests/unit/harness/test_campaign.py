@@ -20,7 +20,7 @@ from kingslayer.harness.batch.children import Outcome
 from kingslayer.verdict import Anomaly, OpCounts, Summary
 
 COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")
-BASE = RunConfig(system="", seed=4, time_limit_s=0.5)
+BASE = {"seed": 4, "time_limit": 0.5}
 
 
 def outcome(verdict: str, ok: int, *kinds: str, seed: int = 0) -> Outcome:

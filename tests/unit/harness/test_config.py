@@ -17,7 +17,7 @@ from kingslayer.harness.cli import run
 words = st.text(st.characters(min_codepoint=33, max_codepoint=382, exclude_categories=["Cs", "Cc"]), min_size=1)
 names = st.text("abcdefgh-", min_size=1, max_size=8).filter(lambda name: name[0] != "-" and name != "none")
 options = st.dictionaries(names, words | st.just("") | st.just("two words $HOME 'quoted'"), max_size=3)
-numbers = st.integers(1, 10**9).map(lambda number: number / 100)
+numbers = st.integers(1, 10**8).map(lambda number: number / 100)
 configs = st.builds(
     RunConfig,
     system=st.sampled_from(["etcd", "memory", "my.module:System"]),

@@ -78,10 +78,10 @@ def test_an_unknown_backend() -> None:
     """The error names it and the known ones; one that the system cannot use says which it can."""
     with pytest.raises(UsageError, match="unknown backend 'cloud'") as caught:
         choose_backend("cloud", Memory(), "test")
-    assert "docker, netns, ssh, memory" in caught.value.hint
+    assert "docker, netns, ssh, simulated" in caught.value.hint
     with pytest.raises(UsageError, match="memory does not run on docker") as caught:
         choose_backend("docker", Memory(), "test")
-    assert caught.value.hint == "choose one of its `backends`: memory"
+    assert caught.value.hint == "choose one of its `backends`: simulated"
 
 
 class Broken:
@@ -102,14 +102,14 @@ class Several(Memory):
 @pytest.fixture
 def broken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A second backend, which does not work."""
-    backends: Mapping[str, str] = {"broken": f"{__name__}:Broken", "memory": BACKENDS["memory"]}
+    backends: Mapping[str, str] = {"broken": f"{__name__}:Broken", "simulated": BACKENDS["simulated"]}
     monkeypatch.setattr(registry, "BACKENDS", backends)
 
 
 @pytest.mark.usefixtures("broken")
 def test_the_first_backend_that_works_is_chosen() -> None:
     """One that cannot work here is passed over, but not where it was asked for."""
-    assert choose_backend("", Several(), "test").name == "memory"
+    assert choose_backend("", Several(), "test").name == "simulated"
     with pytest.raises(ClusterError, match="the backend broken cannot be used: no engine answers") as caught:
         choose_backend("broken", Several(), "test")
     assert caught.value.hint == "start it"

@@ -67,7 +67,7 @@ def test_a_run_is_stored_whole(usual: Result) -> None:
     assert folder.summary() == usual.summary
     record = folder.record()
     assert record is not None
-    assert (record.config.backend, record.config.version, record.config.seed) == ("memory", "1", 7)
+    assert (record.config.backend, record.config.version, record.config.seed) == ("simulated", "1", 7)
     assert record.schedule.steps
     assert {"kingslayer", "python", "kernel", "memory"} <= set(record.versions)
     assert set(record.nodes) == set(folder.logs(100)) == {"n1", "n2", "n3", "n4", "n5"}

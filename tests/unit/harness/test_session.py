@@ -34,7 +34,7 @@ def test_defaults_are_filled_in() -> None:
     """The run that is recorded names its backend and its version, so that it can be replayed exactly."""
     session = Session.open(config(), Silent())
     filled = session.fill(config(seed=3))
-    assert (filled.backend, filled.version, filled.seed) == ("memory", "1", 3)
+    assert (filled.backend, filled.version, filled.seed) == ("simulated", "1", 3)
 
 
 def test_all_is_every_family_that_is_possible() -> None:

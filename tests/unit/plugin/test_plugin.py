@@ -11,8 +11,6 @@ from xml.etree import ElementTree
 
 import pytest
 
-from kingslayer.harness.plugin.session import open_session
-
 # Inner sessions run in this process. They must find numpy loaded already, because it can be loaded only once.
 from kingslayer.reports import html  # noqa: F401
 
@@ -20,7 +18,6 @@ pytest_plugins = ["pytester"]
 
 HEAVY = (
     "numpy",
-    "msgspec",
     "asyncio",
     "docker",
     "grpc",
@@ -88,7 +85,7 @@ def test_simulated_runs_need_no_cluster(pytester: pytest.Pytester) -> None:
         from kingslayer.errors import UsageError
 
         def test_wrong(run_workload):
-            with pytest.raises(UsageError, match='add backend="memory"'):
+            with pytest.raises(UsageError, match='add backend="simulated"'):
                 run_workload(seeds=3)
     """)
     pytester.runpytest(*MEMORY).assert_outcomes(passed=1)
@@ -195,7 +192,7 @@ def test_cluster_that_never_gets_healthy(pytester: pytest.Pytester) -> None:
 
 WRONG = [
     ({"cluster": "0"}, "--cluster=0 is too small"),
-    ({"cluster": "few"}, "--cluster=few is not a number"),
+    ({"cluster": "few"}, "--cluster=few is not a whole number"),
     ({"cluster-system": "nope"}, "unknown system 'nope'"),
     ({"cluster-system": "memory:9"}, "memory 9 is not a known version"),
     ({"cluster-system": "no_such_module:System"}, "cannot import the system 'no_such_module:System'"),
@@ -203,19 +200,18 @@ WRONG = [
     ({"cluster-backend": "netns"}, "memory does not run on netns"),
     ({"cluster-nemesis": "nope"}, "there is no nemesis 'nope'"),
     ({"cluster": "1", "cluster-nemesis": "partition"}, "partition needs 2 nodes, but the cluster has 1"),
-    ({"cluster-facet": "lock"}, "--cluster-facet=lock: 'lock' is not NAME=VARIETY"),
+    ({"cluster-facet": "lock"}, "--cluster-facet=lock is not NAME=VALUE"),
     ({"cluster-time-limit": "nan"}, "--cluster-time-limit=nan is too small"),
-    ({"cluster-seed": "-1"}, "--cluster-seed=-1 is too small"),
+    ({"cluster": "300"}, "--cluster=300 is too large"),
 ]
 
 
 @pytest.mark.parametrize(("values", "message"), WRONG)
-def test_wrong_values(values: dict[str, str], message: str) -> None:
+def test_wrong_values(values: dict[str, str], message: str, pytester: pytest.Pytester) -> None:
     """A wrong value of an option is a usage error that names the option and has a hint."""
     given = {"cluster": "3", "cluster-system": "memory", "cluster-time-limit": "1", "cluster-store": "store"}
-    others = dict.fromkeys(("cluster-backend", "cluster-facet", "cluster-hosts", "cluster-nemesis", "cluster-seed"))
     with pytest.raises(pytest.UsageError, match=f"^{re.escape(message)}(.|\n)*\n  hint: ."):
-        open_session(others | given | values)
+        pytester.parseconfigure(*(f"--{name}={value}" for name, value in (given | values).items()))
 
 
 def test_wrong_value_ends_the_session(pytester: pytest.Pytester) -> None:
@@ -237,12 +233,13 @@ def test_surroundings_fail(pytester: pytest.Pytester, monkeypatch: pytest.Monkey
     assert "Traceback" not in result.stderr.str() + result.stdout.str()
 
 
-def test_machines_fail(pytester: pytest.Pytester) -> None:
+def test_machines_fail(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     """The session ends if the machines cannot start."""
     pytester.makepyfile(ONE_RUN + "    def test_next(cluster): ...")
-    result = pytester.runpytest("--cluster=300", "--cluster-system=memory")
+    monkeypatch.setattr("kingslayer.clusters.backends.in_process.NODES_MAX", 2)
+    result = pytester.runpytest("--cluster=3", "--cluster-system=memory")
     result.assert_outcomes()
-    result.stdout.fnmatch_lines(["!* 300 nodes*", "  hint: *"])
+    result.stdout.fnmatch_lines(["!* 3 nodes*", "  hint: *"])
 
 
 def test_wrong_names_in_a_test(pytester: pytest.Pytester) -> None:

@@ -78,7 +78,7 @@ def test_cluster_by_hand(pytester: pytest.Pytester) -> None:
         def test_by_hand(cluster):
             cluster.boot()
             assert list(cluster.nodes) == ["n1", "n2", "n3"]
-            assert cluster.system.name == cluster.backend.name == "memory"
+            assert (cluster.system.name, cluster.backend.name) == ("memory", "simulated")
             assert cluster.leader() in cluster.nodes
             register = cluster.facet("register", "n1")
             cluster.wait(register.open())

@@ -1,0 +1,61 @@
+"""From what a user gave, by flags, a night's file or pytest, to the configuration of a run."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from kingslayer import workloads
+from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.config import OPTIONS, RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.harness.cluster.registry import split_system
+from kingslayer.option import Option
+
+
+def read_options(
+    given: Mapping[str, Any], name_of: Callable[[Option], str] = lambda option: option.key, *, any_range: bool = False
+) -> dict[str, Any]:
+    """Return the values of options in their types, by key.
+
+    Args:
+        given: values by key. None stands for an option that was not given.
+        name_of: returns the name of an option as this user types it.
+        any_range: numbers may lie outside their range. Callers in Python are not held to it.
+
+    Raises:
+        UsageError: there is no such option, or a value is wrong.
+    """
+    values = {}
+    for key, value in given.items():
+        if (option := OPTIONS.get(key)) is None:
+            raise UsageError(f"a run has no option {key!r}", f"choose among {', '.join(OPTIONS)}")
+        if value is not None:
+            values[key] = option.read(value, name_of(option))
+            if not any_range:
+                option.check_range(values[key], name_of(option))
+    return values
+
+
+def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
+    """Return the configuration of a run, with the defaults that depend on other options.
+
+    Args:
+        system: as users type it, such as "etcd:3.5.1".
+        values: as `read_options` returns them.
+
+    Raises:
+        UsageError: there is no such workload, or the hosts are wrong.
+    """
+    name, version = split_system(system)
+    config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
+    if "seed" not in values:
+        config = replace(config, seed=secrets.randbelow(10**6))
+    if "interval" not in values:
+        config = replace(config, interval_s=workloads.interval_s(config.workload))
+    if "nodes" not in values and config.hosts:
+        config = replace(config, nodes=len(read_hosts(config.hosts)))
+    return config
