@@ -1,0 +1,29 @@
+r"""memory:1, workload txn-register: internal contradiction.
+
+It appeared in 10 of 10 runs with: no fault; 3 nodes, 4 clients, 1 s.
+The time was over before all smaller runs were tried.
+
+`kingslayer shrink` wrote this test. Run it in its folder with:
+
+    pytest test_memory_1_txn_register_internal_contradiction.py
+"""
+
+from pathlib import Path
+
+
+def test_memory_1_txn_register_internal_contradiction(run_workload):
+    """At that rate, 10 runs miss the anomaly less than once in 100 times."""
+    run_workload(
+        "txn-register",
+        schedule=Path(__file__).with_suffix(".json"),
+        time_limit=1.0,
+        concurrency=4,
+        rate=30.0,
+        op_timeout=1.0,
+        seed=1,
+        options={"bug": "txn-own-writes-unseen"},
+        system="memory:1",
+        backend="memory",
+        nodes=3,
+        seeds=10,
+    )

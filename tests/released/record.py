@@ -1,0 +1,225 @@
+"""Lets the installed release write the data that later releases must open.
+
+    python tests/released/record.py tests/released/COMMIT
+
+Run it once for each release, with that release's Python. Never edit what it wrote.
+"""
+
+import gzip
+import hashlib
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from kingslayer.harness.cli.main import cli
+
+KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
+BUGS = {
+    "register": "lost-writes",
+    "set": "lost-writes",
+    "append": "lost-writes",
+    "lock": "lock-foreign-release",
+    "election": "two-leaders",
+    "task-claim": "reused-epochs",
+    "watch": "watch-skips",
+    "lease": "lease-revoke-keeps-keys",
+    "membership": "members-stale",
+    "txn-append": "txn-lost-update",
+    "txn-register": "txn-own-writes-unseen",
+    "bank": "txn-read-skew",
+    "keyspace": "keyspace-lost-puts",
+}
+"""For each workload, a bug that a short run finds."""
+SMALL = "--nodes 3 --concurrency 4 --rate 30 --interval 0.8"
+SIZES = ((1, 30), (0.2, 300), (0.1, 1000), (2, 50), (0.5, 500), (3, 100), (1, 1000))
+"""Seconds and rates, in the order in which they are tried."""
+SCHEDULE = """\
+[[fault]]
+kind = "partition"
+at = 1
+lasts = 1
+
+[[fault]]
+kind = "kill"
+at = 3
+lasts = 1
+"""
+NIGHT = """\
+seed = 1
+jobs = 1
+
+[defaults]
+nodes = 3
+time_limit = 1
+rate = 30
+concurrency = 4
+
+[[runs]]
+systems = ["memory"]
+workloads = ["txn-register"]
+seeds = 3
+faults = ["none"]
+options = { bug = "txn-own-writes-unseen" }
+"""
+PORT = 17400
+NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
+
+
+def kingslayer(words):
+    """Run a command in this process, and return its exit code."""
+    return CliRunner().invoke(cli, shlex.split(words), catch_exceptions=False, standalone_mode=False).return_value or 0
+
+
+def keep(name):
+    """Keep the newest run under a name."""
+    shutil.copytree("store/latest", Path("runs", name, "1"))
+
+
+def course(folder):
+    """Return what a seed decides: the checksum of the clients' events, and the faults as they were injected."""
+    events = [json.loads(line) for line in Path(folder, "history.jsonl").read_text().splitlines()]
+    members = ("process", "type", "f", "node", "key", "value")
+    operations = [[event.get(name) for name in members] for event in events if isinstance(event["process"], int)]
+    injected = [event for event in events if (event["f"], event["type"]) == ("inject", "ok")]
+    return {
+        "events": len(operations),
+        "sha256": hashlib.sha256(json.dumps(operations, sort_keys=True).encode()).hexdigest(),
+        "faults": [f"{event['value']['kind']} at {event['time']} ns" for event in injected],
+        "steps": json.loads(Path(folder, "schedule.json").read_text())["steps"],
+    }
+
+
+def runs():
+    """Write a valid and an invalid run of each workload, one with a schedule file, and one of Maelstrom."""
+    for workload, bug in BUGS.items():
+        for name, code, more in (("valid", 0, ""), ("invalid", 1, f"--option bug={bug} --nemesis none")):
+            tries = ((*size, seed) for size in SIZES for seed in range(1, 9))
+            words = f"run memory --workload {workload} {SMALL} {more} --time-limit %s --rate %s --seed %s"
+            assert any(kingslayer(words % each) == code for each in tries), words
+            keep(f"{workload}-{name}")
+    Path("faults.toml").write_text(SCHEDULE)
+    words = f"run coordinator --backend memory {SMALL} --rate 10 --nemesis faults.toml --time-limit 5 --seed 1"
+    assert kingslayer(words) == 0
+    keep("coordinator-valid")
+    shutil.copy(Path(cli.callback.__code__.co_filename).resolve().parents[2] / "examples/maelstrom_node.py", "node.py")
+    words = "maelstrom test --bin ./node.py -w broadcast --node-count 2 --time-limit 2 --recovery-time 0.5 --rate 10"
+    subprocess.run([KINGSLAYER, *words.split(), "--seed=1", "broadcast"], check=True)
+    keep("maelstrom-valid")
+    os.unlink("node.py")
+
+
+def seeds():
+    """Write what simulated runs do for one seed."""
+    found = {}
+    for system in ("memory", "coordinator"):
+        for number, workload in enumerate(BUGS):
+            faults = "all" if workload == "register" else "common"
+            words = f"run {system} --backend memory --workload {workload} --nemesis {faults} {SMALL} --rate 15"
+            words += f" --time-limit {20 if faults == 'all' else 4} --seed {number}"
+            assert kingslayer(words) in (0, 4), words
+            families = json.loads(Path("store/latest/run.json").read_text())["config"]["nemesis"]
+            found[words.replace(f"--nemesis {faults}", f"--nemesis {','.join(families)}")] = course("store/latest")
+    Path("seeds.json").write_text("{\n" + ",\n".join(json.dumps({k: v})[1:-1] for k, v in found.items()) + "\n}\n")
+
+
+@contextmanager
+def running(*argv, until):
+    """Run a program, wait for a condition, and end the program with Ctrl-C after the block."""
+    with subprocess.Popen(argv) as process:
+        try:
+            while not until():
+                assert process.poll() is None
+                time.sleep(0.05)
+            yield
+        finally:
+            process.send_signal(signal.SIGINT)
+
+
+def night():
+    """Write a night that was interrupted after two runs, and the known.toml that triage makes of it."""
+    Path("night").mkdir()
+    Path("night/night.toml").write_text(NIGHT)
+    os.chdir("night")
+    journal = Path("nights/latest-night/runs.jsonl")
+    argv = (KINGSLAYER, "campaign", "night.toml", "--store=nights")
+    with running(*argv, until=lambda: journal.exists() and journal.read_text().count("\n") > 1):
+        pass
+    assert kingslayer("triage --yes nights/latest-night") == 0
+    os.chdir("..")
+
+
+def ask(method, path, body=None):
+    """Return the coordinator's answer to a request; None if it gives none."""
+    request = urllib.request.Request(
+        f"http://127.0.0.1:{PORT}{path}", body and json.dumps(body).encode(), method=method
+    )
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+            return json.load(answer)
+    except OSError:
+        return None
+
+
+def coordinator():
+    """Write a coordinator's folder that has a snapshot and entries after it, and the answers that it gave."""
+    argv = (*NODE, f"--members=127.0.0.1:{PORT + 1}", f"--client-port={PORT}", "--data=coordinator/data")
+    Path("coordinator").mkdir()
+    with running(sys.executable, *argv, until=lambda: ask("GET", "/revision")):
+        lease = ask("POST", "/leases", {"ttl_s": 3600})["lease"]
+        assert ask("PUT", "/keys/leased", {"value": "é", "lease": lease})
+        for number in range(45):
+            assert ask("PUT", f"/keys/k{number % 30}", {"value": {"n": number}})
+        assert ask("DELETE", "/keys/k1")
+        paths = ("/revision", "/keys/leased", "/keys/k0", "/keys/k14", "/keys/k29")
+        Path("coordinator/answers.json").write_text(json.dumps({path: ask("GET", path) for path in paths}, indent=1))
+
+
+def team():
+    """Write a team's folder with a completed, a cancelled and a waiting task, and the list of these tasks."""
+    Path("team/data").mkdir(parents=True)
+    Path("team/data/secret").write_text("example\n")
+    os.environ["XDG_DATA_HOME"] = str(Path("store").resolve())
+    address = Path("store/kingslayer/team/address")
+    with running(KINGSLAYER, "team", "serve", f"--port={PORT}", "--data=team/data", until=address.exists):
+        commands = ("add first", "work --once -- echo done", "add second", "cancel T-2", "add third --needs rust")
+        for words in (*commands, "lead planner -- true", "tasks --json"):
+            argv = [KINGSLAYER, "team", "--on", address.read_text().strip(), *words.split()]
+            said = subprocess.run(argv, check=True, stdout=subprocess.PIPE).stdout
+        Path("team/tasks.json").write_bytes(said)
+
+
+def shrunk():
+    """Write the test that `shrink` makes of an invalid run."""
+    subprocess.run([KINGSLAYER, "shrink", "runs/txn-register-invalid/1", "--minutes=0.2", "--jobs=1"], check=True)
+
+
+def seal():
+    """Remove what can be made again and what names this machine, and write the checksums of the rest."""
+    shutil.rmtree("store", ignore_errors=True)
+    for path in [path for path in Path().rglob("*") if path.is_symlink() or path.suffix == ".html"]:
+        path.unlink()
+    for log in Path().glob("*/data/log"):  # mostly zeros
+        log.with_suffix(".gz").write_bytes(gzip.compress(log.read_bytes(), mtime=0))
+        log.unlink()
+    files = sorted(path for path in Path().rglob("*") if path.is_file() and path.name != "SHA256SUMS")
+    for path in files:
+        path.write_bytes(path.read_bytes().replace(os.fsencode(f"{Path.cwd()}/"), b""))
+    sums = (f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path}\n" for path in files)
+    Path("SHA256SUMS").write_text("".join(sums))
+
+
+if __name__ == "__main__":
+    Path(sys.argv[1]).mkdir(exist_ok=True)
+    os.chdir(sys.argv[1])
+    for part in sys.argv[2:] or ("runs", "seeds", "night", "coordinator", "team", "shrunk", "seal"):
+        globals()[part]()

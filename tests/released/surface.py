@@ -1,0 +1,189 @@
+"""The public surface of the installed release, as data.
+
+    python tests/released/surface.py CHECKOUT > tests/released/COMMIT/surface.json
+
+Run it once for each release, with that release's Python and a checkout of its commit.
+"""
+
+import ast
+import importlib
+import inspect
+import json
+import pkgutil
+import re
+import sys
+import typing
+from contextlib import suppress
+from pathlib import Path
+
+import click
+import msgspec
+from _pytest.config.argparsing import Parser
+
+import kingslayer
+
+OURS = ("kingslayer", "checkers", "clusters", "harness", "nemesis", "reports", "workloads")
+"""The packages of all releases."""
+IMPORT = re.compile(rf"^\s*(from (?:{'|'.join(OURS)})[\w.]* import (?:\([^)]*\)|.*))", re.MULTILINE)
+DEFINED = re.compile(r"^(?:class |def )?([A-Za-z]\w+)(?:\(|:| =)", re.MULTILINE)
+METHODS = {"__call__", "__enter__", "__exit__", "__iter__", "__len__", "__getitem__"}
+
+
+def is_ours(value):
+    """Return whether kingslayer defines a function or class."""
+    return str(getattr(value, "__module__", "")).split(".")[0] in OURS
+
+
+def members(kind):
+    """Return the public members of a class, with the attributes that its methods set."""
+    names = set()
+    for base in filter(is_ours, kind.__mro__):
+        names |= {*vars(base), *vars(base).get("__annotations__", ())}
+        with suppress(OSError, TypeError):
+            names |= set(re.findall(r"\bself\.(\w+)(?=(?:, self\.\w+)*(?::.*)? = )", inspect.getsource(base)))
+    return {name for name in names if not name.startswith("_") or name in METHODS}
+
+
+def parameters(value):
+    """Return the parameters of a function or class, such as "path, model=, *, limit=, **"; None for anything else."""
+    if not (callable(value) and is_ours(value)) or getattr(value, "_is_protocol", False):
+        return None
+    try:
+        found = list(inspect.signature(value).parameters.values())
+    except ValueError:
+        return None
+    words = []
+    for each in found:
+        if each.kind is each.KEYWORD_ONLY and not {"*", "*args"} & set(words):
+            words.append("*")
+        special = {each.VAR_POSITIONAL: "*args", each.VAR_KEYWORD: "**"}
+        words.append(special.get(each.kind, each.name + "=" * (each.default is not each.empty)))
+    return ", ".join(words)
+
+
+def public_names(checkout):
+    """Yield (module, name) for what is exported, what the manual documents, and what examples and pages import."""
+    for package in ("kingslayer", "kingslayer.checkers", "kingslayer.team", "checkers"):
+        with suppress(ModuleNotFoundError):
+            yield from ((package, name) for name in importlib.import_module(package).__all__)
+    files = [*checkout.glob("*.md"), *checkout.glob("docs/*.md"), *checkout.glob("examples/**/*.py")]
+    for text in map(Path.read_text, [*files, *checkout.glob("harness/new_system/*.in")]):
+        for statement in (ast.parse(line).body[0] for line in IMPORT.findall(text)):
+            yield from ((statement.module, alias.name) for alias in statement.names)
+        for path in re.findall(r"^::: (\S+)", text, re.MULTILINE):
+            if not inspect.ismodule(value := pkgutil.resolve_name(path)):
+                yield tuple(path.rsplit(".", 1))
+                continue
+            names = DEFINED.findall(inspect.getsource(value))
+            yield from ((path, name) for name in names if hasattr(value, name))
+
+
+def python_names(checkout):
+    """Return the parameters of each public name. A class has its members under the first of its names."""
+    found, seen = {}, set()
+    for module, name in sorted(set(public_names(checkout))):
+        value = getattr(importlib.import_module(module), name)
+        found[f"{module}:{name}"] = parameters(value)
+        if isinstance(value, type) and value not in seen:
+            seen.add(value)
+            for member in sorted(members(value)):
+                found[f"{module}:{name}.{member}"] = parameters(getattr(value, member, None))
+    return found
+
+
+def modules(checkout):
+    """Return the names of all modules."""
+    paths = (
+        path.relative_to(checkout).with_suffix("")
+        for name in (*OURS, "team")
+        for path in checkout.glob(f"{name}/**/*.py")
+    )
+    kernel = (
+        path.relative_to(checkout / "src/kingslayer").with_suffix("")
+        for path in checkout.glob("src/kingslayer/**/*.py")
+    )
+    return sorted({".".join(("kingslayer", *path.parts)).removesuffix(".__init__") for path in (*paths, *kernel)})
+
+
+def commands(command, path="kingslayer"):
+    """Yield each command, and each of its flags."""
+    yield path
+    for each in command.params:
+        if isinstance(each, click.Option):
+            yield from (f"{path} {flag}{'' if each.is_flag else ' VALUE'}" for flag in each.opts + each.secondary_opts)
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from commands(command.get_command(context, name), f"{path} {name}")
+
+
+def pytest_names():
+    """Yield the plugin's options, ini names and fixtures."""
+    from kingslayer.harness import plugin
+
+    parser = Parser(_ispytest=True)
+    plugin.pytest_addoption(parser)
+    yield from (f"pytest {name}" for group in parser._groups for option in group.options for name in option.names())
+    yield from (f"pytest.ini {name}" for name in parser._inidict)
+    yield from (f"fixture {name}" for name, value in vars(plugin).items() if "Fixture" in type(value).__name__)
+    yield from (f"fixture {name}" for name in plugin.EACH)
+
+
+def routes():
+    """Yield the routes of `kingslayer serve`, and the coordinator's requests with their fields."""
+    from kingslayer.clusters.systems.coordinator.node import api
+
+    from kingslayer.harness.serve import run_routes, store_routes
+
+    for prefix, module in (("", store_routes), ("/runs/NAME/TIME", run_routes)):
+        yield from (f"serve {method} {prefix}{route.path}" for route in module.ROUTES for method in route.methods)
+    for kind, methods in api._ROUTES.items():
+        for method, route in methods.items():
+            yield from (f"coordinator {method} /{kind} {field}".strip() for field in ("", *route.fields.split()))
+
+
+def json_members(kind, path):
+    """Yield the path of each member of a type as JSON."""
+    if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
+        for field in msgspec.structs.fields(kind):
+            yield f"{path}.{field.encode_name}"
+            if path.count(".") < 4:  # a summary holds summaries
+                yield from json_members(field.type, f"{path}.{field.encode_name}")
+    for inner in typing.get_args(kind):
+        yield from json_members(inner, path)
+
+
+def words():
+    """Return all that is public and no name of Python: commands, flags, routes, members of files, and choices."""
+    from kingslayer.harness.night import known, plan, results
+
+    from kingslayer import checkers, nemesis, workloads
+    from kingslayer.clusters.systems import SYSTEMS
+    from kingslayer.config import RunRecord
+    from kingslayer.harness.cli.main import cli
+
+    files = {"run": RunRecord, "event": kingslayer.Op, "verdict": kingslayer.Summary, "schedule": kingslayer.Schedule}
+    files |= {"night": plan.Night, "known": known.Known, "results": results.Results}
+    choices = {
+        "system": SYSTEMS,
+        "workload": workloads.WORKLOADS,
+        "fault": nemesis.FAMILIES,
+        "model": checkers.MODEL_NAMES,
+    }
+    return sorted(
+        {
+            *commands(cli),
+            *pytest_names(),
+            *routes(),
+            *(f"member {path}" for name, kind in files.items() for path in json_members(kind, name)),
+            *(f"{kind} {name}" for kind, names in choices.items() for name in names),
+        }
+    )
+
+
+if __name__ == "__main__":
+    root = Path(sys.argv[1])
+    surface = {"python": python_names(root)}
+    if hasattr(kingslayer, "__path__"):  # the first release had six packages, and only its names are pinned
+        surface |= {"modules": modules(root), "words": words()}
+    print(json.dumps(surface, indent=0))

@@ -1,0 +1,190 @@
+"""What a release stored opens, whole. record.py wrote the folders beside this file."""
+
+import gzip
+import hashlib
+import json
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from kingslayer import check
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.nemesis.schedule import file as schedules
+from tests.released import record
+from tests.released.record import kingslayer
+
+HERE = Path(__file__).parent
+LATEST = HERE / "c82282b"
+SEEDS = json.loads((LATEST / "seeds.json").read_text())
+RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
+RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
+"""Kinds of anomalies that a release named wrongly."""
+
+every_run = pytest.mark.parametrize("name", RUNS)
+
+
+def holds(new, old):
+    """Return whether JSON has all that older JSON had. Objects may have more members."""
+    if isinstance(old, dict):
+        return isinstance(new, dict) and all(holds(new.get(name), value) for name, value in old.items())
+    if isinstance(old, list):
+        return isinstance(new, list) and len(new) == len(old) and all(map(holds, new, old))
+    return new == old
+
+
+def as_json(value):
+    """Return a struct as it would be stored today."""
+    return json.loads(msgspec.json.encode(value))
+
+
+@pytest.mark.parametrize("release", sorted(path.parent.name for path in HERE.glob("*/surface.json")))
+def test_the_data_are_as_the_release_wrote_them(release):
+    """No file was changed, added or removed: a test must never be made to pass by editing them."""
+    folder = HERE / release
+    files = (path for path in folder.rglob("*") if path.is_file() and path.name != "SHA256SUMS")
+    sums = {f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.relative_to(folder)}" for path in files}
+    assert sums == set((folder / "SHA256SUMS").read_text().splitlines())
+
+
+@every_run
+def test_a_run_opens_whole(name):
+    """Each member of run.json, verdict.json, schedule.json and of each event is read."""
+    folder = RunFolder(path := RUNS[name])
+    assert holds(as_json(folder.record()), json.loads((path / "run.json").read_text()))
+    assert holds(as_json(folder.summary()), json.loads((path / "verdict.json").read_text()))
+    lines = (path / "history.jsonl").read_text().splitlines()
+    assert holds(as_json(list(folder.history().events)), [json.loads(line) for line in lines])
+    assert set(folder.logs()) == {node.name for node in (path / "nodes").iterdir()}
+    if (schedule := path / "schedule.json").exists():
+        assert holds(as_json(schedules.load(schedule, list(folder.logs()))), json.loads(schedule.read_text()))
+
+
+@every_run
+def test_a_run_gets_its_verdict_again(name):
+    """`check` finds the stored verdict, anomalies, operations and faults, and no defect."""
+    stored, warned = RunFolder(RUNS[name]).summary(), []
+    summary, _ = check(RUNS[name], "", None, warned.append)
+    assert (summary.verdict, summary.ops, summary.faults, warned) == (
+        name.rpartition("-")[2],
+        stored.ops,
+        stored.faults,
+        [],
+    )
+    assert {each.kind for each in stored.anomalies} - RENAMED.get(name, set()) <= {
+        each.kind for each in summary.anomalies
+    }
+
+
+@pytest.mark.parametrize("name", [name for name in RUNS if "invalid" in name or "maelstrom" in name or "coord" in name])
+def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
+    """`report` shows the stored verdict, and `export` writes the history."""
+    monkeypatch.chdir(shutil.copytree(RUNS[name], tmp_path / "run"))
+    assert kingslayer("report .") == kingslayer("export . --to jepsen-edn") == 0
+    assert name.rpartition("-")[2].upper() in Path("report.html").read_text().upper()
+    assert ":type :ok" in Path("history.edn").read_text()
+
+
+@pytest.mark.parametrize("words", SEEDS, ids=lambda words: "-".join(words.split()[1:6:4]))
+def test_a_seed_gives_the_same_run(words, tmp_path, monkeypatch):
+    """A simulated run has the operations and the faults that the release gave it for the same seed."""
+    monkeypatch.chdir(tmp_path)
+    kingslayer(words)
+    assert record.course("store/latest") == SEEDS[words]
+
+
+@pytest.mark.parametrize("faults", ["--nemesis faults.toml", "--schedule schedule.json"])
+def test_a_schedule_gives_the_same_faults(faults, tmp_path, monkeypatch):
+    """A schedule in TOML, and the schedule.json that was planned from it, give the steps of the stored run."""
+    stored = RUNS["c82282b-coordinator-valid"]
+    monkeypatch.chdir(tmp_path)
+    for path in (LATEST / "faults.toml", stored / "schedule.json"):
+        shutil.copy(path, tmp_path)
+    assert (
+        kingslayer(f"run coordinator --backend memory {record.SMALL} --rate 10 {faults} --time-limit 5 --seed 1") == 0
+    )
+    assert record.course("store/latest") == record.course(stored)
+
+
+def test_an_interrupted_night_resumes(tmp_path, monkeypatch):
+    """The night does only its last run, in its own folder, and known.toml covers the finding."""
+    monkeypatch.chdir(shutil.copytree(LATEST / "night", tmp_path / "night"))
+    (folder,) = Path("nights").glob("night-*")
+    before = (folder / "runs.jsonl").read_text()
+    assert kingslayer(f"triage --yes {folder}") == 0
+    assert kingslayer("campaign night.toml --store nights") == 0
+    results = json.loads((folder / "results.json").read_text())
+    assert (results["is_finished"], results["verdicts"], results["new"]) == (True, {"invalid": 3}, [])
+    assert [each["kind"] for each in results["known"]] == ["internal contradiction"]
+    assert (folder / "runs.jsonl").read_text().startswith(before)
+    assert len(list(Path("nights").glob("memory-*/*"))) == 3
+
+
+def test_a_shrunk_test_finds_its_anomaly(tmp_path):
+    """The test that `shrink` wrote still fails, for its own reason."""
+    folder = shutil.copytree(LATEST / "regressions", tmp_path / "regressions")
+    done = subprocess.run([sys.executable, "-m", "pytest"], cwd=folder, capture_output=True, text=True, check=False)
+    assert "1 failed" in done.stdout, done.stdout + done.stderr
+    assert "INVALID" in done.stdout
+    assert "internal contradiction" in done.stdout
+
+
+@contextmanager
+def served(name, tmp_path, *argv):
+    """Start a server on a copy of stored data, and yield a function that returns its first answer to a question."""
+    data = shutil.copytree(LATEST / name / "data", tmp_path / "data")
+    (data / "log").write_bytes(gzip.decompress((data / "log.gz").read_bytes()))
+    with subprocess.Popen([*argv, f"--data={data}"]) as server:
+
+        def answer(question):
+            while (found := question()) is None:
+                assert server.poll() is None
+                time.sleep(0.1)
+            return found
+
+        try:
+            yield answer
+        finally:
+            server.send_signal(signal.SIGINT)
+
+
+def free_ports():
+    """Return a port that is free, and whose next one is free, too."""
+    while True:
+        with suppress(OSError, OverflowError), socket.create_server(("127.0.0.1", 0)) as first:
+            port = first.getsockname()[1]
+            with socket.create_server(("127.0.0.1", port + 1)):
+                return port
+
+
+def test_a_coordinators_log_opens(tmp_path, monkeypatch):
+    """A node reads the snapshot and the entries after it, and gives the answers that the release gave."""
+    monkeypatch.setattr(record, "PORT", port := free_ports())
+    argv = (sys.executable, *record.NODE, f"--members=127.0.0.1:{port + 1}", f"--client-port={port}")
+    with served("coordinator", tmp_path, *argv) as answer:
+        answer(lambda: record.ask("GET", "/revision"))
+        for path, stored in json.loads((LATEST / "coordinator/answers.json").read_text()).items():
+            assert holds(record.ask("GET", path), stored), path
+
+
+def test_a_teams_folder_opens(tmp_path, monkeypatch):
+    """The service has the same tasks with their histories, and an agent does the one that waits."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.delenv("KINGSLAYER_TEAM", raising=False)
+    address = tmp_path / "kingslayer/team/address"
+
+    def team(words):
+        return subprocess.run([record.KINGSLAYER, "team", *words.split()], check=True, stdout=subprocess.PIPE).stdout
+
+    with served("team", tmp_path, record.KINGSLAYER, "team", "serve", f"--port={free_ports()}") as answer:
+        answer(lambda: address.exists() or None)
+        assert holds(json.loads(team("tasks --json")), json.loads((LATEST / "team/tasks.json").read_text()))
+        team("work --once --can rust -- true")
+        assert [task["state"] for task in json.loads(team("tasks --json"))] == ["completed", "cancelled", "completed"]
