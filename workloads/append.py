@@ -12,7 +12,7 @@ import itertools
 from random import Random
 from typing import Any, Final
 
-from kingslayer.errors import ContractError, Definite
+from kingslayer.errors import ContractError, Definite, NotLeader
 from kingslayer.facets import Register
 from kingslayer.generator import Generator, calls, limit, mix
 from kingslayer.op import Call
@@ -47,6 +47,8 @@ class ListClient(FacetClient):
         before = await self._read(call.key)
         try:
             await self._facet.cas(call.key, before, [*(before or []), call.value])
+        except NotLeader:
+            raise
         except Definite as reason:
             # Drop the list that the compare-and-set observed: in the history, this operation's value is an element.
             raise Definite(reason.error) from None

@@ -22,6 +22,7 @@ from kingslayer.facets import Lease, Leases
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history import History
 from kingslayer.op import Call, freeze
+from kingslayer.plain_values import identifier
 from kingslayer.protocols import Checker, Client
 from kingslayer.workloads.workload import STUCK_S, FacetClient, require
 
@@ -90,7 +91,7 @@ class LeaseClient(FacetClient):
             granted = await self._facet.grant(call.value["ttl_s"])
             require(granted.ttl_s > 0, "leases.grant", granted, "the time to live is more than 0 s")
             self._ids[call.key] = granted.id
-            return {"id": granted.id, "ttl_s": granted.ttl_s}
+            return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
         if lease is None:
             raise Definite("there is no lease of this name")

@@ -11,8 +11,9 @@ from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.errors import ContractError
 from kingslayer.facets import Lock
-from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, time_limit, until_ok
+from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.op import Call, freeze
+from kingslayer.plain_values import identifier
 from kingslayer.protocols import Checker, Client
 from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWorkload, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
@@ -43,11 +44,11 @@ class Identities:
         Raises:
             ContractError: another client holds the lock with the same id, which is an identity.
         """
-        name = (call.key, freeze(hold.given.id))
+        name = (call.key, freeze(identifier(hold.given.id)))
         self._repeated += name in self._seen
         self._seen.add(name)
         last = self._last.get(call.key)
-        shared = last is not None and now_s() < last.until_s and freeze(last.given.id) == name[1]
+        shared = last is not None and now_s() < last.until_s and freeze(identifier(last.given.id)) == name[1]
         rule = "two clients got this id at once: let each object of the facet take locks under an identity of its own"
         chosen = hold.given.id == hold.token or self._repeated <= len(self._seen)
         require(chosen or not shared, f"lock.{call.f}", hold.given, rule)
@@ -81,7 +82,7 @@ class LockClient(HoldingClient):
         ttl_s = ttl_s if grant.ttl_s is None else grant.ttl_s
         self.holds[call.key] = hold = Hold(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
-        value = {"token": grant.token, "ttl_s": ttl_s, "id": grant.id}
+        value = {"token": grant.token, "ttl_s": ttl_s, "id": identifier(grant.id)}
         return value | {"ended": True} if grant.ended else value
 
     async def ask(self, call: Call, hold: Hold) -> bool:
@@ -119,10 +120,10 @@ class LockWorkload(HoldingWorkload):
         return LockClient(facet, self.guarded, self._identities)
 
     def final(self) -> Generator:
-        """Take every lock once more. Give up when even a late lock must have ended."""
+        """Take every lock once more."""
         take = Call("try_acquire", None, {"ttl_s": self.ttl_s})
         tries = until_ok(repeat(then(once(take), sleep(PAUSE_S))))
-        return time_limit(2 * (self.ttl_s + self.late_s), on_keys(lambda: self._keys, 1, lambda _: tries))
+        return on_keys(lambda: self._keys, 1, lambda _: tries)
 
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""

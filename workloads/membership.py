@@ -24,6 +24,7 @@ from kingslayer.facets import Membership, Register
 from kingslayer.generator import Generator, Script, calls, every, mix, on_keys, phases, retry, script
 from kingslayer.history import History
 from kingslayer.op import Call
+from kingslayer.plain_values import identifier
 from kingslayer.protocols import Checker, Client
 from kingslayer.verdict import Verdict
 from kingslayer.workloads.register import RegisterClient, RegisterWorkload
@@ -112,9 +113,10 @@ class MembershipClient:
         if call.f == "members":
             members = await self._membership.members()
             self._spares.seen({member.name for member in members})
-            return [[member.id, member.name] for member in members]
+            return [[identifier(member.id), member.name] for member in members]
         if call.f == "health":
-            return msgspec.to_builtins(await self._membership.health())
+            known = await self._membership.health()
+            return msgspec.to_builtins([msgspec.structs.replace(each, id=identifier(each.id)) for each in known])
         if call.f == "leader":
             return await self._membership.leader()
         if call.f == "join":
@@ -131,14 +133,14 @@ class MembershipClient:
             self._spares.went(name)
             raise
         require(joined.name == name, "membership.join", joined, f"its name must be that of the new member: {name}")
-        return {"id": joined.id}
+        return {"id": identifier(joined.id)}
 
     async def _leave(self, name: str) -> Any:
         try:
             left = await self._membership.leave(name)
         finally:
             self._spares.went(name)  # if it is still a member, the next list shows it
-        return {"id": left}
+        return {"id": identifier(left)}
 
 
 class _OfRegisters:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, runtime_checkable
 
+from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.facets import Facet
 from kingslayer.generator import Generator
@@ -48,6 +49,11 @@ class Workload(Protocol):
 
 WorkloadFactory = Callable[[Mapping[str, Any]], Workload]
 """Makes a workload from the options of a run. It raises UsageError if an option has a wrong value."""
+
+
+def stuck_after_s(workload: Workload) -> float:
+    """Return how long a final operation of a workload must fail before it can count as stuck."""
+    return max((each.bound_s for each in workload.checkers() if isinstance(each, Liveness)), default=STUCK_S)
 
 
 @runtime_checkable

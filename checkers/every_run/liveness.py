@@ -25,22 +25,26 @@ _S: Final = 1_000_000_000
 class Liveness:
     """After the last heal, when every node serves, each named operation succeeds on each key on which it is tried.
 
-    Detects: "stuck": a key on which every try of an operation failed in the run's last phase, although clients tried
-    for the whole bound.
+    This is a promise of the cluster: one node that does the operation is enough.
 
-    Cannot detect: operations that nobody tried. The checker decides nothing if the run or its last phase was cut off,
-    if a fault was not measured to be gone, or if a node did not serve.
+    Detects: "stuck": a key on which every try of an operation failed in the run's last phase, for the whole bound, and
+    after that on every node.
+
+    Cannot detect: operations that nobody tried; a node that refuses what another node does. The checker decides nothing
+    if the run or its last phase was cut off, if a fault was not measured to be gone, or if a node did not serve.
 
     Cost: one pass over the operations.
 
     Why it is sound: no fault is active any more, each node had just served, and the workload's bound is much longer
-    than any election, lease or reconnection. Tries that timed out sooner than PATIENCE_NS do not count, and neither do
-    tries that began before a machine's last stall was over. If a try ended by a mistake in the client's code, and none
-    succeeded, the verdict is unknown.
+    than any election, lease or reconnection. Every node was asked after the bound, so the leader was, too. Where
+    clients never left their node, as before version 0.2.0, that node must have done the operation earlier, unless no
+    node has. Tries that timed out sooner than PATIENCE_NS do not count, and neither do tries that began before a
+    machine's last stall was over. The verdict is unknown if no try succeeded, and the tries prove nothing because of
+    short timeouts, of a node that was not asked, or of a mistake in the client's code.
 
     Args:
         fs: the operations' names.
-        bound_s: seconds between the first try and the end of the last one.
+        bound_s: for how many seconds tries must fail.
         exclusive: the names of operations whose success keeps others from succeeding, as with a lock. One of unknown
             outcome, however short, may hold the lock and be the reason why others were refused. So a key with both
             proves nothing. If it has no key, it may have taken any.
@@ -51,6 +55,7 @@ class Liveness:
     def __init__(self, fs: Collection[str], bound_s: float, *, exclusive: Collection[str] = ()) -> None:
         self._fs = fs
         self._exclusive = exclusive
+        self.bound_s = bound_s
         self._bound_ns = int(bound_s * _S)
 
     def check(self, history: History) -> Verdict:
@@ -60,6 +65,7 @@ class Liveness:
             return Verdict(status="valid")
         calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
         tries: dict[Any, list[Operation]] = defaultdict(list)
+        hasty: dict[Any, list[Operation]] = defaultdict(list)
         succeeded = set()
         mistaken: dict[Any, Op] = {}
         held = set()
@@ -79,15 +85,37 @@ class Liveness:
                 mistaken.setdefault(place, operation.completion)
             elif operation.outcome == "fail" or _lasted_ns(operation, operation) >= PATIENCE_NS:
                 tries[place].append(operation)
-        stuck = [
-            _stuck(begin, tried)
-            for place, tried in tries.items()
-            if place not in succeeded and place not in mistaken and _lasted_ns(tried[0], tried[-1]) >= self._bound_ns
-            if not (held & {place[1], None} and any(each.outcome == "fail" for each in tried))
-        ]
+            else:
+                hasty[place].append(operation)
+        stuck, notes = [], []
         unknown = [_mistake(op) for place, op in mistaken.items() if place not in succeeded]
-        verdict = verdict_of(self.name, stuck, reasons=unknown[:1])
+        for place, tried in tries.items():
+            if place in succeeded or place in mistaken or _lasted_ns(tried[0], tried[-1]) < self._bound_ns:
+                continue
+            if _was_settled_elsewhere(history, tried):
+                continue
+            if held & {place[1], None} and any(each.outcome == "fail" for each in tried):
+                notes.append(_undecided(tried, "an operation of unknown outcome may have taken it"))
+            elif self._is_refused_by_cluster(history, begin, tried):
+                stuck.append(_stuck(begin, tried))
+            else:
+                unknown.append(_undecided(tried, "not every node was asked, and perhaps only the leader serves"))
+        unknown += [
+            _undecided(tried, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)")
+            for place, tried in hasty.items()
+            if place not in succeeded and _lasted_ns(tried[0], tried[-1]) >= self._bound_ns
+        ]
+        verdict = verdict_of(self.name, stuck, reasons=[*unknown, *notes][:1])
         return msgspec.structs.replace(verdict, status="unknown") if unknown and not stuck else verdict
+
+    def _is_refused_by_cluster(self, history: History, begin: Op, tried: list[Operation]) -> bool:
+        """Return whether the nodes that failed these tries speak for the cluster."""
+        first = tried[0]
+        if len(asked := {each.invocation.node for each in tried}) == 1:
+            able = {each.invocation.node for each in history.operations((first.invocation.f,)) if each.answer}
+            return asked <= able or not able
+        late = {each.invocation.node for each in tried if each.begin_ns - first.begin_ns >= self._bound_ns}
+        return len(late) >= int(begin.value.get("nodes", 1))
 
 
 def _lasted_ns(first: Operation, last: Operation) -> int:
@@ -96,16 +124,33 @@ def _lasted_ns(first: Operation, last: Operation) -> int:
     return last.completion.time - first.begin_ns
 
 
+def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
+    """Return whether the tries ended because a node that was not asked answered on their key: the task is done."""
+    asked, last = {each.invocation.node for each in tried}, tried[-1].invocation
+    calls = (each.invocation for each in history.operations() if each.answer)
+    return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
+
+
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:
     first, last = tried[0], tried[-1]
     end = last.completion
     assert end is not None
     times = seconds(begin.time, first.begin_ns, end.time)
+    where = ", on any node" if len({each.invocation.node for each in tried}) > 1 else ""
     summary = (
-        f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {times[1]} and {times[2]}, "
+        f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {times[1]} and {times[2]}{where}, "
         f"although all faults were healed and every node served at {times[0]}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
+
+
+def _undecided(tried: list[Operation], why: str) -> str:
+    last = tried[-1].completion
+    assert last is not None
+    return (
+        f"after the last heal, none of {len(tried)} tries of {last.f} on {show(last.key)} succeeded, which proves "
+        f"nothing because {why}; the last error: {last.error or 'none'}"
+    )
 
 
 def _mistake(op: Op) -> str:

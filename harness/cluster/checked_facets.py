@@ -1,4 +1,7 @@
-"""Checks what the facets of a user's System return. A wrong type must not look like a broken promise of the system."""
+"""Checks what the facets of a user's System return. A wrong type must not look like a broken promise of the system.
+
+The types of client libraries become plain ones here, and the address in a NotLeader becomes the name of a node.
+"""
 
 from __future__ import annotations
 
@@ -6,15 +9,15 @@ import asyncio
 import re
 import types
 import typing
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, Literal, TypeVar
-
-import msgspec
+from typing import Any, Final, TypeVar
 
 from kingslayer import facets
-from kingslayer.errors import ContractError
+from kingslayer.errors import ContractError, NotLeader, OpError
 from kingslayer.facets import Facet
+from kingslayer.nodes import Node, node_named
+from kingslayer.plain_values import as_type, fits, plain
 from kingslayer.workloads.workload import Freezable
 
 PROTOCOLS: Final[Mapping[str, type]] = {
@@ -39,50 +42,33 @@ class CheckedFacet:
     Args:
         name: of the facet, such as "lock" or "lock=recipe".
         facet: the user's object.
+        nodes: of the cluster.
 
     Raises:
         ContractError: the object lacks a method of the protocol.
     """
 
-    def __init__(self, name: str, facet: Any) -> None:
+    def __init__(self, name: str, facet: Any, nodes: Collection[Node] = ()) -> None:
         kind = name.partition("=")[0]
-        self.open, self.close = _method(facet, "open", kind), _method(facet, "close", kind)
+        self.close = _method(facet, "close", kind)
+        self.open = _checked(_method(facet, "open", kind), Any, "open", "", nodes)
         for method, returned in _returns(kind).items():
-            call = _method(facet, method, kind)
-            if returned is not Any:
-                call = _checked(call, returned, f"{type(facet).__name__}.{method}", rule(kind, method))
-            setattr(self, method, call)
+            name = f"{type(facet).__name__}.{method}"
+            setattr(self, method, _checked(_method(facet, method, kind), returned, name, rule(kind, method), nodes))
         if isinstance(facet, Freezable):
             self.alive = facet.alive
 
 
-def checked(name: str, facet: Facet) -> Facet:
+def checked(name: str, facet: Facet, nodes: Collection[Node] = ()) -> Facet:
     """Return a facet as a CheckedFacet; itself if kingslayer knows no protocol of this name."""
-    return CheckedFacet(name, facet) if name.partition("=")[0] in PROTOCOLS else facet
+    return CheckedFacet(name, facet, nodes) if name.partition("=")[0] in PROTOCOLS else facet
 
 
+@cache
 def rule(kind: str, method: str) -> str:
     """Return what the protocol of a facet says that a method does, without its arguments and errors."""
     text = getattr(PROTOCOLS[kind], method).__doc__ or ""
     return " ".join(text.partition("\n\n")[0].split())
-
-
-def fits(value: object, expected: Any) -> bool:
-    """Return whether a value has a type, such as `Sequence[Member]`. A list or a struct is checked to its depth."""
-    if expected is Any:
-        return True
-    origin, parts = typing.get_origin(expected), typing.get_args(expected)
-    if origin in (typing.Union, types.UnionType):
-        return any(fits(value, part) for part in parts)
-    if origin is Literal:
-        return value in parts
-    if origin is Sequence:
-        return isinstance(value, list | tuple) and all(fits(item, parts[0]) for item in value)
-    if expected in (int, float):
-        return isinstance(value, int | expected) and not isinstance(value, bool)
-    if issubclass(expected, msgspec.Struct) and isinstance(value, expected):
-        return all(fits(getattr(value, name), kind) for name, kind in _fields(expected).items())
-    return isinstance(value, expected)
 
 
 def methods(kind: str) -> Sequence[str]:
@@ -101,11 +87,6 @@ def _returns(kind: str) -> Mapping[str, Any]:
     return found
 
 
-@cache
-def _fields(struct: type) -> Mapping[str, Any]:
-    return typing.get_type_hints(struct)
-
-
 def _method(facet: object, name: str, kind: str) -> Callable[..., Any]:
     found = getattr(facet, name, None)
     if not callable(found):
@@ -114,14 +95,16 @@ def _method(facet: object, name: str, kind: str) -> Callable[..., Any]:
     return typing.cast(Callable[..., Any], found)
 
 
-def _checked(call: Callable[..., Any], returned: Any, method: str, rule: str) -> Callable[..., Any]:
-    def check(value: T, expected: Any = returned) -> T:
-        if not fits(value, expected):
+def _checked(
+    call: Callable[..., Any], returned: Any, method: str, rule: str, nodes: Collection[Node]
+) -> Callable[..., Any]:
+    def check(value: Any, expected: Any = returned) -> Any:
+        if not fits(converted := as_type(value, expected), expected):
             raise ContractError(f"{method} returned {value!r}, which is no {_words(expected)}", f"its rule: {rule}")
-        return value
+        return converted
 
     async def answer(*args: Any) -> Any:
-        return check(await typing.cast(Awaitable[Any], call(*args)))
+        return check(await _with_plain_errors(call(*args), nodes))
 
     def stream(*args: Any) -> _Stream:
         items = call(*args)
@@ -129,9 +112,19 @@ def _checked(call: Callable[..., Any], returned: Any, method: str, rule: str) ->
             if asyncio.iscoroutine(items):
                 items.close()
             raise ContractError(f"{method} returned no stream", f"write it with `async def` and `yield`: {rule}")
-        return _Stream(aiter(items), lambda item: check(item, typing.get_args(returned)[0]))
+        return _Stream(aiter(items), lambda item: check(item, typing.get_args(returned)[0]), nodes)
 
     return stream if typing.get_origin(returned) is AsyncIterator else answer
+
+
+async def _with_plain_errors(answer: Awaitable[T], nodes: Collection[Node]) -> T:
+    try:
+        return await answer
+    except OpError as reason:
+        reason.error, reason.observed = str(as_type(reason.error, str)), plain(reason.observed)
+        if isinstance(reason, NotLeader):
+            reason.leader = node_named(str(as_type(reason.leader, str)), nodes)
+        raise
 
 
 def _words(expected: Any) -> str:
@@ -141,7 +134,8 @@ def _words(expected: Any) -> str:
 class _Stream:
     """An async iterator that checks each item."""
 
-    def __init__(self, items: AsyncIterator[Any], check: Callable[[Any], Any]) -> None:
+    def __init__(self, items: AsyncIterator[Any], check: Callable[[Any], Any], nodes: Collection[Node]) -> None:
+        self._nodes = nodes
         self._items = items
         self._check = check
 
@@ -149,4 +143,4 @@ class _Stream:
         return self
 
     async def __anext__(self) -> Any:
-        return self._check(await anext(self._items))
+        return self._check(await _with_plain_errors(anext(self._items), self._nodes))

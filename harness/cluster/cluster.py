@@ -7,16 +7,21 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from types import NoneType
 from typing import Any, Final, cast
 
+import msgspec
+
 from kingslayer.config import RunConfig
-from kingslayer.errors import ClusterError, ContractError, HarnessError, UsageError, describe, is_unexpected
+from kingslayer.errors import ClusterError, ContractError, HarnessError, NotLeader, UsageError, describe, is_unexpected
 from kingslayer.facets import Facet
 from kingslayer.harness.cluster.checked_facets import checked
 from kingslayer.harness.cluster.client_processes import Hosts
 from kingslayer.harness.cluster.reach import unreachable
 from kingslayer.harness.cluster.team_facets import facet_factory
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
+from kingslayer.nodes import node_named
+from kingslayer.plain_values import as_type, fits, identifier, word
 from kingslayer.protocols import (
     Backend,
     ClientProcess,
@@ -35,6 +40,7 @@ READY_POLL_S: Final = 0.05
 FIRST_ANSWER_S: Final = 5.0
 """How long a node that was just booted may answer a question with exceptions."""
 
+NOT_READY: Final = "ready() returned False"
 ROLES: Final = ("leader", "follower", "candidate", "learner")
 
 
@@ -45,6 +51,9 @@ class Cluster:
         backend: where the nodes run; `enter` was called.
         system: what runs on them; `install` was called.
         names: of the nodes.
+
+    Attributes:
+        only_leader_is_ready: whether the system's `ready` is true on one node at a time.
     """
 
     def __init__(self, backend: Backend, system: System, names: list[str]) -> None:
@@ -54,6 +63,7 @@ class Cluster:
         self.nodes: Mapping[str, Node] = {}
         self.clients: Mapping[str, ClientProcess] = {}
         self.parts: Collection[str] = ()
+        self.only_leader_is_ready = False
         self._hosts = Hosts()
         self._first_digests: dict[str, NodeDigest] = {}
 
@@ -85,7 +95,7 @@ class Cluster:
             ClusterError: the system does not serve in time.
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
-        self._first_digests = {}
+        self._first_digests, self.only_leader_is_ready = {}, False
         await asyncio.gather(*(node.wipe() for node in self.nodes.values()))
         try:
             await call(self.system, "boot", list(self.nodes.values()))
@@ -148,7 +158,7 @@ class Cluster:
         else:
             with hook(self.system, f"facets[{name!r}]"):
                 found = make(self.nodes[node], options)
-        return checked(name, found) if is_users(self.system) else found
+        return checked(name, found, self.nodes.values()) if is_users(self.system) else found
 
     async def restart(self, name: str) -> None:
         """Start the server of a node again, on its present data.
@@ -196,6 +206,10 @@ class Cluster:
         """
         system = cast(HasStatus, self.system)  # isinstance is slow for a protocol
         status = await limited(LIMITS_S["status"], system.status, self.nodes[name])
+        if isinstance(status, NodeStatus) and is_users(system):
+            status = as_type(msgspec.structs.replace(status, role=word(status.role, ROLES)), NodeStatus)
+            if fits(status, NodeStatus) and (leader := node_named(status.leader, self.nodes.values())):
+                status = msgspec.structs.replace(status, leader=leader)
         if wrong := self._wrong(status):
             raise ContractError(f"{type(self.system).__name__}.status returned {status!r}", wrong)
         return status
@@ -208,7 +222,9 @@ class Cluster:
             return f"the role must be one of {', '.join(ROLES)}"
         if status.leader is not None and status.leader not in self.names:
             return f"the leader must be the name of a node ({', '.join(self.names)}), or None"
-        return ""
+        if not all(type(number) in (int, NoneType) for number in (status.term, status.revision)):
+            return "the term and the revision must be integers, or None"
+        return "" if type(status.atomic) is bool else "atomic must be True or False"
 
     @property
     def has_digest(self) -> bool:
@@ -231,6 +247,7 @@ class Cluster:
         told = f"{type(self.system).__name__}.digest returned {digest!r}"
         if not isinstance(digest, NodeDigest):
             raise ContractError(told, "return a kingslayer.NodeDigest")
+        digest = NodeDigest(at=identifier(digest.at), digest=str(identifier(digest.digest)))
         first = self._first_digests.get(name)
         if first is not None and digest.at == first.at and digest.digest != first.digest:
             hint = "`at` must change with the data, as a revision does, or else correct replicas would seem to differ"
@@ -263,6 +280,8 @@ class Cluster:
                         raise ContractError(f"{type(self.system).__name__}.{method} returned None", "return the answer")
                     return
                 except Exception as error:
+                    if isinstance(error, NotLeader) and method == "ready":
+                        return
                     if isinstance(error, ContractError) or loop.time() >= end_s:
                         raise
                 await asyncio.sleep(READY_POLL_S)
@@ -280,10 +299,23 @@ class Cluster:
         return votes.most_common(1)[0][0]
 
     async def why_silent(self, name: str) -> str:
-        """Look once whether a node serves. Return why it does not; empty if it does."""
+        """Look once whether a node serves. Return why it does not; empty if it does.
+
+        Where only the leader is ready, a follower serves if its server runs and there is one leader.
+        """
+        why = await self._why_not_ready(name)
+        if why == NOT_READY and self.only_leader_is_ready:
+            others = await asyncio.gather(*(self._why_not_ready(other) for other in self.names if other != name))
+            with suppress(HarnessError):  # its machine may be gone
+                return "" if others.count("") == 1 and await self.nodes[name].state() == "running" else why
+        return why
+
+    async def _why_not_ready(self, name: str) -> str:
         try:
             ready = await limited(LIMITS_S["ready"], self.system.ready, self.nodes[name])
-            return "" if ready else "ready() returned False"
+            return "" if ready else NOT_READY
+        except NotLeader:
+            return NOT_READY
         except TookTooLong as late:
             return f"ready() {late}"
         except Exception as error:  # any error means that the node does not serve

@@ -18,8 +18,9 @@ from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.carrier import AgentGone
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.errors import HarnessError, describe
-from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import NOT_READY, Cluster
 from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.op import READY
 from kingslayer.protocols import Node
 
@@ -59,9 +60,13 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     """Record which nodes serve now, before the first fault, and warn about those that do not."""
     for name in cluster.names:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-    for name, why in zip(cluster.names, await asyncio.gather(*map(cluster.why_silent, cluster.names)), strict=True):
+    whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
+    if len(whys) > 1 and sorted(whys) == ["", *[NOT_READY] * (len(whys) - 1)] and is_users(cluster.system):
+        cluster.only_leader_is_ready = True
+        warn(f"only {cluster.names[whys.index('')]} is ready, so it counts as the leader, and the others as followers")
+    for name, why in zip(cluster.names, whys, strict=True):
         recorder.record(f"{READY}:{name}", "fail" if why else "ok", READY, name, None, None, error=why or None)
-        if why:
+        if why and not cluster.only_leader_is_ready:
             warn(f"{name} does not serve although boot() has returned: {why}")
 
 

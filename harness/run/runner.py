@@ -50,6 +50,7 @@ from kingslayer.protocols import Client
 from kingslayer.reports.words import amount
 from kingslayer.verdict import Summary
 from kingslayer.workloads import Workload
+from kingslayer.workloads.workload import stuck_after_s
 
 STATUS_POLL_S: Final = 0.25
 PROGRESS_S: Final = 1.0
@@ -295,7 +296,7 @@ class Run:
             late = await unless(self.stop, waiting)
         except Interrupted:
             return
-        final = time_limit(FINAL_S, self.workload.final())
+        final = drive.last_phase(self.workload.final(), FINAL_S, stuck_after_s(self.workload))
         recorder.record(RUN, "invoke", FINAL, None, None, {"late": late, "nodes": len(self.cluster.names)})
         await drive.run(clients(final) if self.schedule.steps else final, random, self.stop)
         if not self.stop.is_set():

@@ -14,9 +14,11 @@ from typing import Any, Final
 
 import msgspec
 
-from kingslayer.errors import ContractError, Definite, HarnessError, Indefinite, describe, is_unexpected
+from kingslayer.errors import ContractError, Definite, HarnessError, Indefinite, NotLeader, describe, is_unexpected
 from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator, Source, Wait
+from kingslayer.harness.run.last_phase import LastPhase
 from kingslayer.harness.run.recorder import FLUSH_S, Recorder
+from kingslayer.harness.run.routes import Route, Routes
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.op import NEMESIS, Call, EventType
 from kingslayer.protocols import Client
@@ -24,6 +26,9 @@ from kingslayer.protocols import Client
 TICK_S: Final = 0.01
 BACK_OFF_MIN_S: Final = 0.005
 BACK_OFF_MAX_S: Final = 0.1
+RESIDENT_PAUSE_S: Final = 0.25
+"""How often a client that stays at a follower asks it again."""
+
 OPEN_MIN_S: Final = 1.0
 """How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
 time would say nothing about the system."""
@@ -40,11 +45,12 @@ ClientFactory = Callable[[str], Client]
 class Worker:
     """Performs one operation at a time, as a client or as the nemesis.
 
-    A client's logical process ends with an operation of unknown outcome; the worker then goes on as a new process.
+    A client's logical process ends with an operation of unknown outcome, or when the worker moves to another node. The
+    worker then goes on as a new process.
 
     Args:
         context: what the generator knows of this worker.
-        node: the node of its clients; None for the nemesis.
+        route: chooses the node of its clients; None for the nemesis.
         client: makes its clients.
         recorder: where the events go.
         timeout_s: after which an operation is cancelled; None: never.
@@ -56,14 +62,15 @@ class Worker:
     def __init__(
         self,
         context: Context,
-        node: str | None,
-        client: Callable[[], Client],
+        route: Route | None,
+        client: ClientFactory,
         recorder: Recorder,
         timeout_s: float | None,
     ) -> None:
         self.context = context
         self.deadline_ns = 0
-        self._node = node
+        self._route = route
+        self._node = None if route is None else route.node
         self._make_client = client
         self._recorder = recorder
         self._timeout_ns = None if timeout_s is None else int(timeout_s * SECOND_NS)
@@ -107,12 +114,13 @@ class Worker:
         observed: Any = msgspec.UNSET
         error: str | None = None
         raised: Exception | None = None
+        refusal: Definite | None = None
         outcome: EventType = "ok"
         self._begin("invoke", started_ns)
         try:
             value = await contained(self._client.invoke, call)
         except Definite as reason:
-            outcome, observed, error = "fail", reason.observed, reason.error
+            outcome, observed, error, refusal = "fail", reason.observed, reason.error, reason
         except Indefinite as reason:
             outcome, observed, error, raised = "info", reason.observed, reason.error, reason
         except asyncio.CancelledError as reason:
@@ -131,11 +139,16 @@ class Worker:
             raise raised
         if raised is not None:
             self._recorder.exception(call.f, node, raised)
-        if outcome == "info":
+        if outcome == "ok":
+            if self._route is not None:
+                self._route.succeeded(call)
+        elif self._moves(call, started_ns, refusal, answered=observed is not msgspec.UNSET) or outcome == "info":
             await self._retire()
         refused = is_unexpected(raised) if raised is not None else outcome == "fail" and observed is msgspec.UNSET
         self._refusals = self._refusals + 1 if refused else 0
-        if refused:
+        if refused and isinstance(refusal, NotLeader) and self._route is not None and self._route.stays:
+            await asyncio.sleep(RESIDENT_PAUSE_S)
+        elif refused:
             # Clients of a dead node fail at once. Without a pause they would use up the rate of all others.
             await asyncio.sleep(min(BACK_OFF_MIN_S * 2 ** min(self._refusals, 8), BACK_OFF_MAX_S))
         return outcome
@@ -155,6 +168,13 @@ class Worker:
                 await contained(client.close)
         if own:
             self._end()
+
+    def _moves(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
+        """Tell the route that an operation did not succeed, and return whether the worker has another node now."""
+        if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
+            return False
+        self._node = self._route.node
+        return True
 
     def _begin(self, method: str, started_ns: int, least_s: float = 0.0) -> None:
         self._method = method
@@ -178,7 +198,7 @@ class Worker:
 
     async def _connect(self, call: Call) -> bool:
         """Open a client. If that fails, record the operation as fail, because it was never sent."""
-        client = self._make_client()
+        client = self._make_client(self._node or "")
         self._client = client
         reason: BaseException | None = None
         self._begin("open", self._recorder.now_ns(), OPEN_MIN_S)
@@ -194,18 +214,20 @@ class Worker:
         if self._cancelled():
             raise asyncio.CancelledError
         process, record = self.context.process, self._recorder.record
-        record(process, "invoke", call.f, self._node, call.key, call.value)
+        began_ns = record(process, "invoke", call.f, self._node, call.key, call.value)
         error = f"no connection: {str(reason) or type(reason).__name__}"
         if isinstance(reason, Exception) and is_unexpected(reason):
             error = f"open raised {describe(reason)}"
         record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error)
         if isinstance(reason, Exception):
             self._recorder.exception("open", self._node, reason)
+        if self._moves(call, began_ns, reason):
+            await self._retire()
         await asyncio.sleep(BACK_OFF_MAX_S)
         return False
 
     async def _retire(self) -> None:
-        """End the logical process: its last operation may still take effect, so it cannot begin another one."""
+        """End the logical process: it has one node, and at most one operation that may still take effect."""
         if isinstance(self.context.process, int):
             self.context.process += self.context.workers
             await self.close()
@@ -216,7 +238,7 @@ class Drive:
 
     Args:
         recorder: where the events go.
-        nodes: names of the nodes; the clients of worker w connect to nodes[w % len(nodes)].
+        nodes: names of the nodes; worker w begins at nodes[w % len(nodes)]. routes.py says when it moves.
         client: makes clients.
         nemesis: injects and heals faults; None for a run without faults.
         concurrency: number of workers with clients.
@@ -238,20 +260,34 @@ class Drive:
         self._timeout_ns = int(timeout_s * SECOND_NS)
         nemesis_workers = 0 if nemesis is None else nemesis_workers
         workers = concurrency + nemesis_workers
-        self._workers = []
-        for number in range(concurrency):
-            node = nodes[number % len(nodes)]
-            context = Context(number, number, workers, concurrency)
-            self._workers.append(Worker(context, node, _pinned(client, node), recorder, timeout_s))
+        self._shared = Routes(nodes)
+        self._routes = [Route(self._shared, number, concurrency) for number in range(concurrency)]
+        self._workers = [
+            Worker(Context(number, number, workers, concurrency), route, client, recorder, timeout_s)
+            for number, route in enumerate(self._routes)
+        ]
         for number in range(1, nemesis_workers + 1):
             assert nemesis is not None
             context = Context(-number, NEMESIS, workers, concurrency)
-            self._workers.append(Worker(context, None, lambda: nemesis, recorder, None))
+            self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
         self._changed: asyncio.Event | None = None  # set when the generator may have another answer
         self._over = False
         self._latest: Worker | None = None
         self._busy = 0
         self._stuck = 0  # workers that wait for `_changed` without a time limit
+
+    def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> Generator:
+        """Begin the last phase, and return the clients' final operations with their time limit.
+
+        Args:
+            final: the operations.
+            usual_s: the limit. A call that is failing by then goes on until it succeeds or is known to be stuck.
+            bound_s: a call that has failed for so long is tried on every node. If all fail, it is stuck.
+        """
+        self._shared.bound_ns = bound_ns = int(bound_s * SECOND_NS)
+        usual_ns = int(usual_s * SECOND_NS)
+        longest_ns = usual_ns + (len(self._shared.nodes) + 2) * (bound_ns + self._timeout_ns)
+        return LastPhase(final, self._routes, usual_ns, longest_ns)
 
     async def run(self, generator: Generator, random: Random, stop: asyncio.Event) -> None:
         """Run all workers until the generator has no operation left for any of them, or until `stop` is set.
@@ -360,7 +396,3 @@ class Drive:
             if now_ns - flushed_ns >= flush_ns:
                 recorder.flush()
                 flushed_ns = now_ns
-
-
-def _pinned(client: ClientFactory, node: str) -> Callable[[], Client]:
-    return lambda: client(node)

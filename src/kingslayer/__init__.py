@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         Inconclusive,
         Indefinite,
         InternalError,
+        NotLeader,
         OpError,
         UsageError,
     )
@@ -83,7 +84,7 @@ _NAMES = {
     "kingslayer.harness.libraries.run": "Workers",
     "kingslayer.config": "RunConfig Schedule Step",
     "kingslayer.errors": "AnomalyFound ClusterError ContractError Definite FaultError HarnessError HistoryError "
-    "Inconclusive Indefinite InternalError OpError UsageError",
+    "Inconclusive Indefinite InternalError NotLeader OpError UsageError",
     "kingslayer.facets": "Change Claim Election ElectionEvent Facet Grant Leadership Lease Leases Lock Member "
     "Membership Register Task TaskStatus Tasks Watch",
     "kingslayer.history": "History",
@@ -103,7 +104,7 @@ __all__ = [
     "Containers", "ContractError", "Definite", "Election", "ElectionEvent", "Facet", "FacetFactory", "FaultError",
     "Grant", "HarnessError", "HasDigest", "HasLogPatterns", "HasMembership", "HasStatus", "History", "HistoryError",
     "Inconclusive", "Indefinite", "InternalError", "Leadership", "Lease", "Leases", "Lock", "Member", "Membership",
-    "Node", "NodeDigest", "NodeStatus", "Observer", "Op", "OpError", "Progress", "Register", "Result",
+    "Node", "NodeDigest", "NodeStatus", "NotLeader", "Observer", "Op", "OpError", "Progress", "Register", "Result",
     "RunConfig", "RunWorkload", "Schedule", "StandingCluster", "Step", "Summary", "System", "Task",
     "TaskStatus", "Tasks", "Unavailable", "UsageError", "Verdict", "Watch", "Workers", "check", "checker_for", "run",
 ]  # fmt: skip

@@ -100,6 +100,19 @@ class Definite(OpError):
     """The operation did not take effect and never will. It is recorded as `fail`."""
 
 
+class NotLeader(Definite):
+    """The node refused the operation, because only the leader serves it. Clients then look for the leader.
+
+    Args:
+        error: a short reason for the history.
+        leader: the node that the refusal names, if any: its name, or its address, also with a port or in a URL.
+    """
+
+    def __init__(self, error: str = "not the leader", *, leader: str | None = None) -> None:
+        super().__init__(error)
+        self.leader = leader
+
+
 class Indefinite(OpError):
     """The operation may have taken effect, or may still do so. It is recorded as `info`."""
 

@@ -11,6 +11,8 @@ These rules hold for every facet:
   your client library: a request that arrives twice looks like an error of the system.
 - **Honest errors.** Raise `Definite` if the call certainly had no effect and never will have one. Raise `Indefinite` if
   it may have had one, as after a timeout. Any other exception counts as `Indefinite`: when in doubt, do not catch it.
+- **Not the leader.** If only the leader serves, raise `NotLeader` on the other nodes. It is a `Definite`. Do not follow
+  the redirect: kingslayer moves some clients to the leader, and keeps others where stale answers may come from.
 - **Nothing in the background.** Only calls keep a lock or a lease alive, because the history records them. If your
   client library renews leases by itself, switch that off: otherwise a frozen client would not fall silent.
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from kingslayer.parts import PARTS, Parts
@@ -110,3 +111,9 @@ class Node(Parts, Protocol):
 def missing_parts(node: Node) -> list[str]:
     """Return the names of the parts that a node does not have."""
     return [name for name in PARTS if not hasattr(node, name)]
+
+
+def node_named(text: str | None, nodes: Iterable[Node]) -> str | None:
+    """Return the name of the node that a text names: `n2`, `10.0.0.2`, `10.0.0.2:7000` or a URL. None if it is none."""
+    host = re.sub(r"^\w+://|(:\d+)?(/.*)?$", "", text or "")
+    return next((node.name for node in nodes if host in (node.name, node.ip)), None)

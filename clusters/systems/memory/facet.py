@@ -7,7 +7,7 @@ from types import coroutine
 from typing import ParamSpec, TypeVar
 
 from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.errors import Definite, Indefinite
+from kingslayer.errors import Definite, Indefinite, NotLeader
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -37,7 +37,7 @@ class MemoryFacet:
     async def _do(self, operation: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Do one operation at one instant, as soon as the node serves."""
         await turn()
-        if self._replica.group is None:
+        if self._replica.group is None or self._refuses():
             await self._served()
         result = operation(*args, **kwargs)
         await turn()
@@ -45,9 +45,14 @@ class MemoryFacet:
             await self._answered()
         return result
 
+    def _refuses(self) -> bool:
+        return self._replicas.followers != "forward" and self._replica.role != "leader" and self._node.running
+
     async def _served(self) -> None:
-        """Wait until the node is in a group; a dead one refuses."""
-        while self._replica.group is None:
+        """Wait until the node is in a group; a dead one refuses, and so may a follower."""
+        while self._replica.group is None or self._refuses():
+            if self._refuses():
+                raise NotLeader(leader=self._replica.leader if self._replicas.followers == "redirect" else None)
             if self._node.dead():
                 raise Definite(f"connection refused: the server of {self._node.name} is dead")
             await self._node.network.change()

@@ -18,13 +18,16 @@ import asyncio
 from collections.abc import Collection, Sequence
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.coordinator.machine.outcome import Outcome
 from kingslayer.coordinator.raft.members import founded
 from kingslayer.protocols import NodeStatus
+
+FOLLOWERS: Final = ("forward", "redirect", "refuse")
+"""What a follower does with a request: it passes it on, it names the leader, or it only says that it does not lead."""
 
 
 class Group:
@@ -84,6 +87,7 @@ class Replicas:
         random: decides who is elected if several nodes could be.
 
     Attributes:
+        followers: one of FOLLOWERS.
         numbers: for requests to the machine.
         outcomes: of the requests whose clients still wait, by their numbers. None: there is no outcome yet.
     """
@@ -91,6 +95,7 @@ class Replicas:
     def __init__(self, nodes: Sequence[MemoryNode], random: Random) -> None:
         self.network = nodes[0].network
         self.random = random
+        self.followers = FOLLOWERS[0]
         self.quorum = len(nodes) // 2 + 1
         self._term = 0  # of the last election: each term has one leader, so `newness` tells copies apart
         self._replicas = {node.name: Replica(node) for node in nodes}

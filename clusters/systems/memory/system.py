@@ -23,7 +23,7 @@ from kingslayer.clusters.systems.memory.clients import (
 )
 from kingslayer.clusters.systems.memory.machine import Machine
 from kingslayer.clusters.systems.memory.membership import MemoryMembership
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import FOLLOWERS, Replica, Replicas
 from kingslayer.clusters.systems.shared.choices import choose_version
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.facets import Facet
@@ -51,7 +51,7 @@ class Memory:
 
     Args:
         version: "" or "1".
-        options: `bug`, one of BUGS; `seed`, for its random choices.
+        options: `bug`, one of BUGS; `followers`, one of FOLLOWERS; `seed`, for its random choices.
 
     Raises:
         UsageError: the version or the bug does not exist.
@@ -62,7 +62,7 @@ class Memory:
     versions: ClassVar = ("1",)
     backends: Sequence[str] = ("simulated",)
     has_programs = False
-    options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS)}
+    options: ClassVar[Mapping[str, Sequence[str]]] = {"bug": tuple(BUGS), "followers": FOLLOWERS}
     bugs: ClassVar[Mapping[str, str]] = {name: summary(bug) for name, bug in BUGS.items()}
     bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
         name: [facet] for facet, bugs in BUGS_BY_FACET.items() for name in bugs if name != "split-brain"
@@ -79,6 +79,7 @@ class Memory:
         self.version = choose_version(version, self.versions, self.name)
         self.facets: Mapping[str, FacetFactory] = {name: partial(self._facet, name) for name in FACETS}
         self._bug = BUGS[bug] if bug else object
+        self._followers = str(options.get("followers", FOLLOWERS[0]))
         self._random = Random(f"memory {options.get('seed', 0)}")  # noqa: S311 (choices to replay, not secrets)
         self._replicas: Replicas | None = None
 
@@ -88,6 +89,7 @@ class Memory:
     async def boot(self, nodes: Sequence[Node]) -> None:
         machines = [in_memory(self.name, node) for node in nodes]
         replicas = self._replicas = self._class(Replicas)(machines, self._random)
+        replicas.followers = self._followers
         replicas.install(self._class(Machine)(self._random))
         for node in nodes:
             await self.start(node)

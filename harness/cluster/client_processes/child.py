@@ -15,7 +15,16 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from kingslayer.clusters.agent.processes import die_with
-from kingslayer.errors import ClientError, Definite, Indefinite, OpError, describe, is_unexpected, traceback_of
+from kingslayer.errors import (
+    ClientError,
+    Definite,
+    Indefinite,
+    NotLeader,
+    OpError,
+    describe,
+    is_unexpected,
+    traceback_of,
+)
 from kingslayer.harness.cluster.client_processes.frames import ALIVE, Answer, Ask, Cancel, Forget, decode, encode
 from kingslayer.harness.cluster.registry import make_system
 from kingslayer.harness.cluster.team_facets import facet_factory
@@ -115,6 +124,8 @@ def _portable(error: Exception) -> Exception:
     """Return an error that the harness can unpickle. A system's own subclass becomes a Definite or an Indefinite."""
     if isinstance(error, ClientError):
         return error
+    if isinstance(error, NotLeader):
+        return NotLeader(error.error, leader=error.leader)
     if isinstance(error, OpError):
         return (Definite if isinstance(error, Definite) else Indefinite)(error.error, error.observed)
     if is_unexpected(error):

@@ -57,7 +57,6 @@ def test_what_else_happened_hides_no_stuck_key() -> None:
         [phase(9, 24), STUCK, tries("take", "k", "ok", 15)],
         [phase(9, 24), tries("take", "k", "info", 10, 14), tries("take", "other", "info", 19.1)],
         [phase(9, 24), tries("look", "k", "info", 10, 14, 19.1)],
-        [phase(9, 24), tries("take", "k", "info", 10, 14, 20, lasting_s=0.3)],
         [phase(15, 24), STUCK],
         [phase(9), STUCK],
         [phase(9, 24, late=("n1",)), STUCK],
@@ -67,7 +66,7 @@ def test_what_else_happened_hides_no_stuck_key() -> None:
         [phase(9, 24), STUCK, stall(11, 14.5)],
     ],
     ids=[
-        "within the bound", "one success", "by key", "not named", "cut off too soon", "before the phase",
+        "within the bound", "one success", "by key", "not named", "before the phase",
         "cut off phase", "a node was late", "not healed", "no completion", "no phase", "stalled",
     ],
 )  # fmt: skip
@@ -105,3 +104,27 @@ def test_exclusive_operations() -> None:
     assert check(phase(9, 24), many, waited, exclusive=("take",)).status == "invalid"
     assert check(phase(9, 24), tries("take", "k", "fail", 10, 15, 20), exclusive=("take", "wait")).status == "invalid"
     assert check(phase(9, 24), STUCK, exclusive=("take", "wait")).status == "invalid"
+
+
+def test_short_timeouts_prove_nothing() -> None:
+    """If every try was cut off too soon, the key is neither stuck nor known to be free."""
+    verdict = check(phase(9, 24), tries("take", "k", "info", 10, 14, 20, lasting_s=0.3))
+    assert (verdict.status, "--op-timeout" in verdict.reasons[0]) == ("unknown", True)
+
+
+@pytest.mark.parametrize(
+    ("failed", "served", "status"),
+    [
+        ({10: "n1", 20: "n1", 21: "n2", 22: "n3"}, "n1", "invalid"),
+        ({10: "n1", 20: "n1", 21: "n2"}, "n1", "unknown"),
+        ({10: "n3", 20: "n1", 21: "n2"}, "n1", "unknown"),
+        ({10: "n1", 20: "n1"}, "n1", "invalid"),
+        ({10: "n1", 20: "n1"}, "n2", "unknown"),
+    ],
+    ids=["all nodes", "one left out", "one asked only early", "a node that served", "a node that never served"],
+)
+def test_stuck_is_a_verdict_on_the_cluster(failed, served, status) -> None:
+    """A key is stuck only if the nodes that failed cannot all be followers."""
+    last = phase(9, 24)._replace(value={"late": [], "nodes": 3})
+    failures = [tries("take", "k", "fail", at)[0]._replace(node=node, process=at) for at, node in failed.items()]
+    assert check(last, failures, tries("take", "k", "ok", 1)[0]._replace(node=served)).status == status

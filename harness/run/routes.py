@@ -1,0 +1,127 @@
+"""Decides which node each client talks to. Clients begin spread over all nodes, and move for two reasons.
+
+**Only the leader serves.** After the first NotLeader of a run, one client stays at each node. So a deposed leader is
+still asked, and a new one is asked at once. The other clients look for the leader.
+
+**A call keeps failing in the last phase.** Liveness is a promise of the cluster, so the client then tries the call on
+every node. This needs no NotLeader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from kingslayer.errors import NotLeader
+from kingslayer.op import Call
+
+TROUBLES_MAX: Final = 3
+"""A client that looks for the leader leaves a node after so many operations in a row without an answer."""
+
+
+@dataclass(slots=True)
+class Routes:
+    """What the clients of a run have in common.
+
+    Attributes:
+        nodes: their names.
+        only_leader_serves: a node has said so, or has failed a call for the whole bound.
+        bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
+    """
+
+    nodes: Sequence[str]
+    only_leader_serves: bool = False
+    bound_ns: int | None = None
+
+
+@dataclass(slots=True)
+class _Failing:
+    """A call of the last phase that has not succeeded yet, and the nodes that failed it after the bound."""
+
+    key: Any
+    since_ns: int
+    failed_late: set[str] = field(default_factory=set)
+
+
+class Route:
+    """The node of one worker.
+
+    Args:
+        routes: of the run.
+        number: of the worker.
+        clients: how many workers the run has. At least half of them look for the leader.
+    """
+
+    def __init__(self, routes: Routes, number: int, clients: int) -> None:
+        self.node = routes.nodes[number % len(routes.nodes)]
+        self._routes = routes
+        self._is_resident = number < min(len(routes.nodes), clients // 2)
+        self._followers: set[str] = set()
+        self._troubles = 0
+        self._failing: dict[str, _Failing] = {}
+
+    @property
+    def stays(self) -> bool:
+        """Whether the worker keeps its node although that is not the leader."""
+        return self._is_resident and self._routes.bound_ns is None
+
+    def is_undecided(self, begun_before_ns: int) -> bool:
+        """Return whether a call that began to fail before this time has neither succeeded nor failed everywhere."""
+        count = len(self._routes.nodes)
+        return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in self._failing.values())
+
+    def succeeded(self, call: Call) -> None:
+        """Note a success."""
+        self._troubles = 0
+        self._followers.clear()
+        if self._failing:
+            self._failing = {f: each for f, each in self._failing.items() if f != call.f and each.key == call.key}
+
+    def failed(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
+        """Note an operation that did not succeed, and return whether the worker has another node now.
+
+        Args:
+            call: the operation.
+            began_ns: when it was invoked.
+            reason: what the client raised.
+            answered: whether the node told what it observed, so that it certainly serves.
+        """
+        routes, before = self._routes, self.node
+        self._troubles = 0 if answered else self._troubles + 1
+        named = None
+        if isinstance(reason, NotLeader):
+            routes.only_leader_serves, named = True, reason.leader
+        if failed_late := self._failed_late(call, began_ns):
+            routes.only_leader_serves = True
+            self._move(named, failed_late)
+        elif self.stays or not routes.only_leader_serves:
+            return False
+        elif isinstance(reason, NotLeader):
+            if len(self._followers) >= len(routes.nodes) - 1:
+                self._followers.clear()
+            self._followers.add(before)
+            self._move(named, self._followers)
+        elif self._troubles >= TROUBLES_MAX:
+            self._followers.clear()
+            self._move(None, {before})
+        return self.node != before
+
+    def _failed_late(self, call: Call, began_ns: int) -> set[str]:
+        """Return the nodes that have failed this call after the bound; none if the bound has not passed."""
+        if self._routes.bound_ns is None:
+            return set()
+        failing = self._failing.get(call.f)
+        if failing is None or failing.key != call.key:
+            failing = self._failing[call.f] = _Failing(call.key, began_ns)
+        if began_ns - failing.since_ns >= self._routes.bound_ns:
+            failing.failed_late.add(self.node)
+        return failing.failed_late
+
+    def _move(self, named: str | None, avoided: set[str]) -> None:
+        """Go to the named node, or else to the next one. Nodes that name each other cannot trap the worker."""
+        nodes = self._routes.nodes
+        at = nodes.index(self.node) + 1
+        ring = [*nodes[at:], *nodes[:at]]
+        choices = [node for node in ring if node not in avoided] or ring
+        self.node, self._troubles = named if named is not None and named in choices else choices[0], 0

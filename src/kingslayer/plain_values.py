@@ -1,0 +1,120 @@
+"""Turns the types of client libraries into plain ones: subclasses, enums, numpy's numbers, and bytes that are text."""
+
+from __future__ import annotations
+
+import types
+import typing
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from enum import Enum
+from functools import cache
+from numbers import Number
+from typing import Any, Final, Literal
+from uuid import UUID
+
+import msgspec
+import numpy as np
+
+_PLAIN: Final = frozenset((type(None), bool, int, float, str))
+_BYTES: Final = (bytes, bytearray, memoryview)
+
+
+def plain(value: Any) -> Any:
+    """Return a value as JSON of Python's own types. What has no clear meaning there, such as bytes, stays as it is."""
+    if type(value) in _PLAIN:
+        return value
+    if isinstance(value, Enum):
+        return plain(value.value)
+    if isinstance(value, np.ndarray | np.number | np.bool_):
+        return value.tolist()
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, Mapping):
+        return {plain(name): plain(item) for name, item in value.items()}
+    if isinstance(value, Sequence) and not isinstance(value, _BYTES):
+        return [plain(item) for item in value]
+    return _number(value) if isinstance(value, Number) else value
+
+
+def _number(value: Any) -> Any:
+    """Return a number as int or float. A Decimal without a fraction is an int."""
+    with suppress(TypeError, ValueError, ArithmeticError):
+        return int(value) if not isinstance(value, float) and value == int(value) else float(value)
+    return value
+
+
+def identifier(value: Any) -> Any:
+    """Return an id as JSON. An id is only compared with others, so bytes and UUIDs can be text."""
+    value = plain(value)
+    if isinstance(value, list):
+        return [identifier(item) for item in value]
+    if isinstance(value, _BYTES):
+        return bytes(value).decode("latin-1").encode("unicode_escape").decode()
+    return str(value) if isinstance(value, UUID) else value
+
+
+def as_type(value: Any, expected: Any) -> Any:
+    """Return a value as a type, such as `Sequence[Member]`, as far as its meaning is clear. `fits` checks the result.
+
+    A field `id` of any type stays as it is, because the facet gets it back.
+    """
+    origin, parts = typing.get_origin(expected), typing.get_args(expected)
+    if origin in (typing.Union, types.UnionType):
+        return next((found for part in parts if fits(found := as_type(value, part), part)), value)
+    if isinstance(value, msgspec.Struct):
+        return _struct(value, expected) if isinstance(expected, type) and isinstance(value, expected) else value
+    if origin is Literal:
+        return word(value, parts)
+    if expected is str:
+        return _text(value)
+    if origin is Sequence and isinstance(value, Sequence) and not isinstance(value, (str, *_BYTES)):
+        items = [as_type(item, parts[0]) for item in value]
+        return tuple(items) if isinstance(value, tuple) else items
+    value = plain(value)
+    return int(value) if expected is int and type(value) is float and value.is_integer() else value
+
+
+def word(value: Any, words: Sequence[str]) -> Any:
+    """Return a value as text. A member of an enum counts by its value, or else by its name: `Role.LEADER`."""
+    text = _text(value)
+    if isinstance(value, Enum) and text not in words and value.name.lower() in words:
+        return value.name.lower()
+    return text
+
+
+def _text(value: Any) -> Any:
+    value = plain(value)
+    if isinstance(value, _BYTES):
+        with suppress(UnicodeDecodeError):
+            return bytes(value).decode()
+    return value
+
+
+def _struct(value: msgspec.Struct, expected: type) -> msgspec.Struct:
+    fields = {name: kind for name, kind in _fields(expected).items() if (name, kind) != ("id", Any)}
+    return msgspec.structs.replace(
+        value, **{name: as_type(getattr(value, name), kind) for name, kind in fields.items()}
+    )
+
+
+def fits(value: object, expected: Any) -> bool:
+    """Return whether a value has a type, such as `Sequence[Member]`. A list or a struct is checked to its depth."""
+    if expected is Any:
+        return True
+    origin, parts = typing.get_origin(expected), typing.get_args(expected)
+    if origin in (typing.Union, types.UnionType):
+        return any(fits(value, part) for part in parts)
+    if origin is Literal:
+        return value in parts
+    if origin is Sequence:
+        return isinstance(value, list | tuple) and all(fits(item, parts[0]) for item in value)
+    if expected in (int, float):
+        return isinstance(value, int | expected) and not isinstance(value, bool)
+    if issubclass(expected, msgspec.Struct) and isinstance(value, expected):
+        return all(fits(getattr(value, name), kind) for name, kind in _fields(expected).items())
+    return isinstance(value, expected)
+
+
+@cache
+def _fields(struct: type) -> Mapping[str, Any]:
+    return typing.get_type_hints(struct)
