@@ -53,7 +53,7 @@ class Disk(Part):
         machine.logs = f"{machine.folder}.logs"
         make_folder(machine.logs)
         try:
-            self.volume = Volume(machine.folder)
+            self.volume = Volume(machine.folder, machine.release_image)
         except (OSError, Refused) as error:
             raise Refused(f"it can have no disk of its own, which takes loop devices: {error}") from None
         self.canary = os.path.join(machine.folder, CANARY)

@@ -35,12 +35,15 @@ def show(sources: Mapping[str, str]) -> None:
 
 def bind(source: str, path: str) -> None:
     """Mount a file or a folder at another path."""
-    if os.path.isdir(source):
-        os.makedirs(path, exist_ok=True)
-    else:
-        os.makedirs(os.path.dirname(path), exist_ok=True)
-        open(path, "a").close()
+    make_point(path, is_folder=os.path.isdir(source))
     call("mount", source.encode(), path.encode(), None, BIND_ALL, None)
+
+
+def make_point(path: str, *, is_folder: bool) -> None:
+    """Create the folder or the file at which something will be mounted, unless it exists."""
+    os.makedirs(path if is_folder else os.path.dirname(path), exist_ok=True)
+    if not os.path.exists(path):
+        open(path, "a").close()
 
 
 @as_server()

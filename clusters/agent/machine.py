@@ -40,6 +40,8 @@ class Machine:
             is the negative number of the signal that killed it.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
         spawn: starts a child of the agent; see rights.spawn.
+        image: a descriptor of the last server's root folder, if that is an image. It keeps the image mounted when the
+            server dies, because unmounting flushes the node's disk, and a power failure must not.
     """
 
     def __init__(self, reply: Callable[[dict[str, Any]], None]) -> None:
@@ -55,6 +57,7 @@ class Machine:
         self.ends: list[tuple[int, int]] = []
         self.stalls: list[tuple[int, int]] = []
         self.spawn: Callable[..., subprocess.Popen[bytes]] = spawn
+        self.image: int | None = None
 
     @functools.cached_property
     def firewall(self) -> Firewall:
@@ -101,6 +104,12 @@ class Machine:
                 raise Refused(f"processes {sorted(found)} survive SIGKILL")
             time.sleep(0.001)
             self.reap()
+
+    def release_image(self) -> None:
+        """Let the image of a dead server be unmounted."""
+        if self.image is not None:
+            os.close(self.image)
+            self.image = None
 
     def strays(self) -> set[int]:
         """Return the processes that earlier servers have left running."""

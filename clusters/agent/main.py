@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 from kingslayer.clusters.agent import condition
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import show
+from kingslayer.clusters.agent.image_root import spawn_in
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import (
@@ -39,7 +40,7 @@ from kingslayer.clusters.agent.processes import (
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user, spawn
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
 READ_BYTES_MAX = 4 << 20  # in one reply, before base64
 WAIT_S = 0.2  # for requests, at most
@@ -170,6 +171,7 @@ class Agent:
     def do_wipe(self) -> None:
         """Kill every process, heal every fault, and empty the folder."""
         self.machine.kill_all()
+        self.machine.release_image()
         self.machine.ends.clear()
         self.machine.stalls.clear()
         for part in self.parts.values():
@@ -193,8 +195,15 @@ class Agent:
             return {"data": "", "offset": 0, "size": 0}
         return {"data": base64.b64encode(data).decode(), "offset": start, "size": total}
 
-    def do_start(self, argv: list[str], env: dict[str, str], log: str) -> int:
-        """Start the server and return its pid."""
+    def do_start(
+        self,
+        argv: list[str],
+        env: dict[str, str],
+        log: str,
+        beside: Sequence[str] = (),
+        root: dict[str, Any] | None = None,
+    ) -> int:
+        """Start the server and return its pid; see `Node.start`."""
         machine = self.machine
         machine.reap()
         if machine.server is not None:
@@ -205,7 +214,11 @@ class Agent:
         with as_server():
             output = open(os.path.join(machine.logs, log), "ab")  # noqa: SIM115 - the next line closes it
         with output:
-            machine.server = machine.spawn(argv, machine.folder, env=env, stdout=output, stderr=output)
+            options: dict[str, Any] = {"env": env, "beside": beside, "stdout": output, "stderr": output}
+            if root is None:
+                machine.server = machine.spawn(argv, machine.folder, **options)
+            else:
+                machine.server = spawn_in(machine, root, argv, **options)
         for part in self.parts.values():
             part.server_started()
         return machine.server.pid

@@ -11,7 +11,7 @@ import ctypes
 import functools
 import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from kingslayer.clusters.agent.processes import LIBC, PR_SET_PDEATHSIG, die_with
@@ -31,23 +31,37 @@ def server_user() -> int:
 
 
 def spawn(
-    argv: list[str], folder: str, last: Callable[[], None] | None = None, **options: Any
+    argv: list[str],
+    folder: str,
+    first: Callable[[], None] | None = None,
+    last: Callable[[], None] | None = None,
+    beside: Sequence[str] = (),
+    **options: Any,
 ) -> subprocess.Popen[bytes]:
     """Start a child with the server's rights that ends with this process.
 
     Args:
         argv: its command line.
         folder: its working directory.
+        first: called in the child while it still has the agent's rights.
         last: called in the child just before its program starts.
+        beside: the command line of a program that runs as the child's child.
         options: for subprocess.Popen.
     """
     agent_pid = os.getpid()
 
     def prepare() -> None:
+        if first is not None:
+            first()
         become_server()
         die_with(agent_pid)  # after it, because a change of the user undoes this
         if last is not None:
             last()
+        if beside and os.fork() == 0:
+            try:
+                os.execvpe(beside[0], list(beside), options["env"])  # noqa: S606
+            finally:
+                os._exit(127)
 
     options.update(cwd=folder, stdin=subprocess.DEVNULL, start_new_session=True)
     return subprocess.Popen(argv, preexec_fn=prepare, **options)  # noqa: S603

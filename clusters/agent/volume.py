@@ -14,6 +14,7 @@ import fcntl
 import os
 import stat
 import struct
+from collections.abc import Callable
 
 from kingslayer.clusters.agent.processes import LIBC, Refused, tool
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user
@@ -36,13 +37,15 @@ class Volume:
 
     Args:
         folder: created if it does not exist.
+        release: called before each unmount, to end what still uses the file system.
 
     Raises:
         Refused: this node may not mount a loop device, or its kernel cannot.
     """
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: str, release: Callable[[], None]) -> None:
         self.folder = folder
+        self.release = release
         make_folder(folder)
         self.device, self.descriptor = attach(f"{folder}.img")
         self.mounted = False
@@ -66,6 +69,7 @@ class Volume:
     def unmount(self) -> None:
         """Unmount the file system if it is mounted. No process may use it."""
         if self.mounted:
+            self.release()
             call("umount2", self.folder.encode(), 0)
             self.mounted = False
 

@@ -20,6 +20,7 @@ from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
 from kingslayer.clusters.packages import images
+from kingslayer.clusters.packages.foreign_image import is_image
 from kingslayer.errors import ClusterError
 from kingslayer.protocols import Node, Unavailable
 
@@ -29,8 +30,8 @@ CAPABILITIES = {"links": "NET_ADMIN", "packets": "NET_ADMIN", "clock": "SYS_PTRA
 DISK_OPTIONS = [
     "--device-cgroup-rule=c 10:237 rw",  # loop devices
     "--device-cgroup-rule=b 7:* rw",
-    "--security-opt=apparmor=unconfined",  # Docker's own profile for AppArmor forbids every mount
 ]
+MOUNT_OPTIONS = ["--security-opt=apparmor=unconfined"]  # Docker's own profile for AppArmor forbids every mount
 SUBNET_TRIES = 20
 Result = TypeVar("Result")
 
@@ -124,10 +125,13 @@ class DockerBackend(RemoteBackend):
 
 def node_options(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
     """Return the options of `docker run` for a node that can read these paths and has these parts."""
-    capabilities = sorted({CAPABILITIES[part] for part in parts if part in CAPABILITIES})
+    capabilities = {CAPABILITIES[part] for part in parts if part in CAPABILITIES}
+    if any(map(is_image, paths)):
+        capabilities.add("SYS_ADMIN")  # the agent mounts the image for the server
     return [
         f"--volume={FOLDER}",
         *(f"--volume={path}:{path}:ro" for path in paths),
-        *(f"--cap-add={capability}" for capability in capabilities),
+        *(f"--cap-add={capability}" for capability in sorted(capabilities)),
         *(DISK_OPTIONS if "disk" in parts else []),
+        *(MOUNT_OPTIONS if "SYS_ADMIN" in capabilities else []),
     ]

@@ -17,7 +17,7 @@ from typing import Any
 
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.nodes import Node, ServerEnd, missing_parts
+from kingslayer.nodes import Node, Root, ServerEnd, missing_parts
 from kingslayer.parts import Arrivals, Endpoint, Links, Probes
 from kingslayer.protocols import CLIENT_PROCESSES, Unavailable
 
@@ -97,7 +97,19 @@ class MemoryNode:
     async def stalls(self) -> Sequence[tuple[int, int]]:
         return ()
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
+    async def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        log: str = "server.log",
+        root: Root | None = None,
+        beside: Sequence[str] = (),
+    ) -> int:
+        if root or beside:
+            raise ClusterError(
+                f"{self.name}: a simulated node runs no image and only one program", "use another backend"
+            )
         if self._state != "dead":
             raise ClusterError(f"{self.name}: its server is {self._state} already", "kill it before you start it")
         self.starts += 1

@@ -13,12 +13,13 @@ import msgspec
 from kingslayer.clusters.backends.carrier import Carrier
 from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.nodes import ServerEnd
+from kingslayer.nodes import Root, ServerEnd
 from kingslayer.parts import PARTS
 
 PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
 WIPE_TIMEOUT_S = 30.0  # the data may be gigabytes
+IMAGE_TIMEOUT_S = 60.0  # a node without overlays copies the image
 
 
 class RemoteNode:
@@ -62,8 +63,17 @@ class RemoteNode:
     async def wipe(self) -> None:
         await self.carrier.call("wipe", timeout_s=WIPE_TIMEOUT_S)
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
-        pid: int = await self.carrier.call("start", argv=list(argv), env=dict(env or {}), log=log)
+    async def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        log: str = "server.log",
+        root: Root | None = None,
+        beside: Sequence[str] = (),
+    ) -> int:
+        image: dict[str, Any] = {"root": root._asdict(), "timeout_s": IMAGE_TIMEOUT_S} if root else {}
+        pid: int = await self.carrier.call("start", argv=[*argv], env={**(env or {})}, log=log, beside=beside, **image)
         self.starts += 1
         return pid
 

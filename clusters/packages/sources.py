@@ -5,6 +5,7 @@ Debian's packages are the third source; see debian.py.
 
 from __future__ import annotations
 
+import platform
 import subprocess
 import sys
 import urllib.request
@@ -69,6 +70,11 @@ class Release(NamedTuple):
         archive = folder / self.url.rpartition("/")[2]
         archive.write_bytes(data)
         return [archive]
+
+
+def go_machine() -> str:
+    """Return this machine's architecture as Go and Docker name it, such as "amd64"."""
+    return {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
 
 
 def run(source: object, argv: Sequence[str], *, cwd: Path, env: dict[str, str] | None = None) -> str:

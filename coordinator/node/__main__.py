@@ -88,6 +88,7 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
 
 def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser("coordinator", description="Run one node of a cluster.")
+    parser.add_argument("--version", action="version", version="coordinator 1")
     parser.add_argument("--node", type=int, help="the number of this node: 1 is the first one in --members")
     parser.add_argument(
         "--members", type=_addresses, default={}, help="IP:PORT of all nodes of a new cluster, equal on all nodes"

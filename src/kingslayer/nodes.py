@@ -23,6 +23,24 @@ class ServerEnd(NamedTuple):
     exception: str = ""
 
 
+class Root(NamedTuple):
+    """A container image as the root folder of a server. What the server writes there is kept in the node's folder.
+
+    Attributes:
+        folder: the unpacked image, which is one of the paths that the node can read.
+        workdir: the server's working folder in the image. "" is the node's folder, which has its usual path.
+        hostname: "" keeps the node's.
+        hosts: addresses by name, for the image's /etc/hosts.
+        mounts: paths that the node can read, by their place in the image.
+    """
+
+    folder: str
+    workdir: str = ""
+    hostname: str = ""
+    hosts: Mapping[str, str] = {}
+    mounts: Mapping[str, str] = {}
+
+
 class Node(Parts, Protocol):
     """One machine of a cluster, with one server process on it.
 
@@ -43,13 +61,23 @@ class Node(Parts, Protocol):
     async def wipe(self) -> None:
         """Kill the server, heal every fault, and empty the folder."""
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
+    async def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        log: str = "server.log",
+        root: Root | None = None,
+        beside: Sequence[str] = (),
+    ) -> int:
         """Start the server process and return its pid. What an earlier server has left running is killed first.
 
         Args:
             argv: its command line.
             env: environment variables besides PATH, HOME and LANG.
             log: a file in the node's folder, to which the server's output is appended.
+            root: the image in which the server runs. None: it sees the node's files.
+            beside: the command line of a second program. It runs as a child of the server, so faults hit both.
 
         Raises:
             ClusterError: the server runs already, or cannot be started.

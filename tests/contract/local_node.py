@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -35,8 +36,18 @@ class LocalNode:
         self.process: subprocess.Popen[bytes] | None = None
         self.killer: subprocess.Popen[bytes] | None = None
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
+    async def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        log: str = "server.log",
+        root: None = None,
+        beside: Sequence[str] = (),
+    ) -> int:
         self.end()
+        if beside:
+            argv = ["sh", "-c", f"{shlex.join(beside)} & exec {shlex.join(argv)}"]
         with Path(self.folder, log).open("ab") as output:
             self.process = subprocess.Popen(
                 argv, stdout=output, stderr=output, env=os.environ | (env or {}), start_new_session=True

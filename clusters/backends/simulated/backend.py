@@ -24,7 +24,7 @@ from kingslayer.clusters.backends.simulated.process import Process
 from kingslayer.clusters.backends.simulated.programs import program_of
 from kingslayer.clusters.backends.simulated.storage import Storage
 from kingslayer.errors import ContractError, UsageError
-from kingslayer.nodes import Node, ServerEnd
+from kingslayer.nodes import Node, Root, ServerEnd
 from kingslayer.parts import Probes
 
 FIRST_PORT: Final = 32768
@@ -77,9 +77,17 @@ class SimulatedNode(MemoryNode):
     def _new_process(self) -> Process:
         return Process(self._loop, self, self.clock, self._storage, f"{self._loop.seed} {self.name} {self.starts}")
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None, log: str = "server.log") -> int:
+    async def start(
+        self,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str] | None = None,
+        log: str = "server.log",
+        root: Root | None = None,
+        beside: Sequence[str] = (),
+    ) -> int:
         program, arguments, modules = program_of(argv)
-        await super().start(argv[: len(argv) - len(arguments)], env=env, log=log)
+        await super().start(argv[: len(argv) - len(arguments)], env=env, log=log, root=root, beside=beside)
         Path(self.folder).mkdir(exist_ok=True)
         process = self._processes[self.ip] = self._new_process()
         process.start(program(arguments, env or {}), modules)

@@ -7,12 +7,15 @@ from typing import Final
 
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Source
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.builds import Program
 
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {"1.8.7": [Packages("bullseye", ["consul"])]}
 
 VERSIONS: Final = tuple(SOURCES)
+OLDEST: Final = "1.7"
+PROGRAM: Final = Program(("consul",), ("version",), "Consul v", r"\d+\.\d+\.\d+")
 
 
 def install(version: str) -> Installed:

@@ -8,9 +8,11 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from kingslayer.clusters.systems.consul.install import VERSIONS, install
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.consul.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.shared.http import download, get
-from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, ServerSystem
+from kingslayer.clusters.systems.shared.server import SETTINGS
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.protocols import Node, NodeStatus
 
 HTTP_PORT: Final = 8500
@@ -55,13 +57,15 @@ class _Self(msgspec.Struct):
     stats: _Stats = msgspec.field(name="Stats")
 
 
-class Consul(ServerSystem):
+class Consul(UpgradeSystem):
     """Consul in its default configuration, with fsync on. Every node is a server."""
 
     name = "consul"
     title = "Consul"
     summary = "Consul: key-value store with sessions, on Raft; three ways to read"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     options: ClassVar = {"reads": ("consistent", "default", "stale"), "settings": SETTINGS}
     tunable: ClassVar = {
         "raft_snapshot_threshold": (10, 100, 1000),
@@ -127,6 +131,11 @@ class Consul(ServerSystem):
                     atomic=True,
                 )
         raise OSError(f"{node.name}: its term changed at each of {STATUS_TRIES_MAX} tries")
+
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)
+        return str(msgspec.json.decode(reply)["Config"]["Version"])
 
     async def _snapshot(self, node: Node) -> dict[str, Any]:
         """Fetch a backup from this node, which takes a snapshot for it."""

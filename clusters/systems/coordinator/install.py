@@ -11,7 +11,7 @@ from typing import Final
 
 from kingslayer import coordinator
 from kingslayer.clusters.cache import cache_folder
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.packages.installed import Installed
 
 PACKAGE: Final = coordinator.__name__
 PARTS: Final = ("raft", "machine", "node", "bugs")

@@ -9,12 +9,13 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.coordinator.connection import AUTHORIZATION, SECRET
 from kingslayer.clusters.systems.coordinator.install import install
 from kingslayer.clusters.systems.coordinator.membership import PEER_PORT
+from kingslayer.clusters.systems.shared.builds import Program
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import DATA, MemberSystem
-from kingslayer.clusters.systems.shared.server import Installed
 from kingslayer.coordinator.bugs import BUGS
 from kingslayer.errors import ClusterError
 from kingslayer.facets import Facet
@@ -57,6 +58,8 @@ class Coordinator(MemberSystem):
     title = "coordinator"
     summary = "coordinator: kingslayer's own key-value store on Raft, with leases, locks and tasks; needs only Python"
     versions = ("1",)
+    program = Program(("coordinator",), ("--version",), "coordinator ", r"\d+")
+    environment: ClassVar = {"KINGSLAYER_SECRET": SECRET}
     options: ClassVar = {"bug": ("none", *BUGS), "entries": ("20000", "200", "20")}
     bugs: ClassVar[Mapping[str, str]] = {name: bug.summary for name, bug in BUGS.items()}
     bug_facets: ClassVar[Mapping[str, Sequence[str]]] = {
@@ -101,12 +104,6 @@ class Coordinator(MemberSystem):
         }
         await asyncio.gather(*(self.start(node) for node in nodes))
         await self.wait(nodes, self.ready, "become healthy", HEALTHY_TIMEOUT_S)
-
-    async def start(self, node: Node) -> None:
-        """See System."""
-        await node.start(
-            self.commands[node.name], env={**self.installed.environment, "KINGSLAYER_SECRET": SECRET}, log=self.logs[0]
-        )
 
     async def ready(self, node: Node) -> bool:
         """Say whether the node can do a linearizable read now."""

@@ -8,8 +8,9 @@ from typing import Final
 
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Release, Source, Wheel
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.builds import Program
 
 
 def _release(version: str) -> Release:
@@ -27,6 +28,8 @@ SOURCES: Final[Mapping[str, Sequence[Source]]] = {
 }
 
 VERSIONS: Final = tuple(SOURCES)
+OLDEST: Final = "3.4"
+PROGRAM: Final = Program(("etcd",), ("--version",), "etcd Version: ")
 
 
 def install(version: str) -> Installed:

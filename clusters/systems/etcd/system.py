@@ -8,12 +8,14 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd.admin import ACTIONS
-from kingslayer.clusters.systems.etcd.install import VERSIONS, install
+from kingslayer.clusters.systems.etcd.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.etcd.member_changes import PEER_PORT, MemberChanges, members_of
+from kingslayer.clusters.systems.shared.choices import numbers
 from kingslayer.clusters.systems.shared.http import download, get
 from kingslayer.clusters.systems.shared.members import DATA
-from kingslayer.clusters.systems.shared.server import SETTINGS, Installed
+from kingslayer.clusters.systems.shared.server import SETTINGS
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import UsageError
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
@@ -82,6 +84,8 @@ class Etcd(MemberChanges, UpgradeSystem):
     title = "etcd"
     summary = "etcd: key-value store on Raft, with transactions, leases, locks and elections"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     options: ClassVar = {"reads": ("linearizable", "serializable"), "fsync": ("on", "off"), "settings": SETTINGS}
     tunable: ClassVar = {
         "snapshot-count": (10, 100, 1000),
@@ -125,6 +129,11 @@ class Etcd(MemberChanges, UpgradeSystem):
 
     def _install(self) -> Installed:
         return install(self.version)
+
+    def can_upgrade_to(self, version: str) -> bool:
+        """Say whether the step is at most one minor version, as etcd requires."""
+        major, minor = numbers(self.version)[:2]
+        return numbers(version)[:2] in ((major, minor), (major, minor + 1))
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System."""

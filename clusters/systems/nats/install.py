@@ -7,8 +7,9 @@ from typing import Final
 
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Source, Wheel
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.builds import Program
 
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {
     "2.9.10": [Packages("bookworm", ["nats-server"])],
@@ -17,6 +18,8 @@ SOURCES: Final[Mapping[str, Sequence[Source]]] = {
 }
 
 VERSIONS: Final = tuple(SOURCES)
+OLDEST: Final = "2.9"
+PROGRAM: Final = Program(("nats-server",), ("--version",), "nats-server: v")
 
 
 def install(version: str) -> Installed:

@@ -9,9 +9,10 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from kingslayer.clusters.systems.nats.install import VERSIONS, install
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.nats.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.shared.http import get
-from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, write_files
+from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import ClusterError, OpError, UsageError
 from kingslayer.protocols import Node, NodeStatus
@@ -73,6 +74,8 @@ class Nats(UpgradeSystem):
     title = "NATS"
     summary = "NATS JetStream: key-value buckets on Raft; reads from the leader or from any replica"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": SETTINGS}
     tunable: ClassVar = {"ping_interval": ('"1s"', '"10s"', '"2m"'), "write_deadline": ('"1s"', '"10s"')}
     clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock"}

@@ -7,8 +7,9 @@ from typing import Final
 
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Source
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.builds import Program
 
 _PACKAGES: Final = (
     "redis-server", "redis-tools", "libatomic1", "libcap2", "libgcrypt20", "libgpg-error0", "libjemalloc2", "liblz4-1",
@@ -18,6 +19,8 @@ _PACKAGES: Final = (
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {"7.0.15": [Packages("bookworm", _PACKAGES)]}
 
 VERSIONS: Final = tuple(SOURCES)
+OLDEST: Final = "6.2"
+PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
 
 
 def install(version: str) -> Installed:

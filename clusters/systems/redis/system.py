@@ -11,8 +11,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar, Final
 
-from kingslayer.clusters.systems.redis.install import VERSIONS, install
-from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, ServerSystem, write_files
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.protocols import Node, NodeStatus
 
 PORT: Final = 6379
@@ -30,7 +32,7 @@ POLL_S: Final = 0.02
 _FLUSHED: Final = {"appendonly": "yes", "appendfsync": "always", "save": '""'}
 
 
-class Redis(ServerSystem):
+class Redis(UpgradeSystem):
     """Redis with Sentinel. Kills and pauses hit a node's Redis and Sentinel.
 
     As shipped, it saves its data once a minute at most. With `fsync=on` it logs and flushes every command.
@@ -40,6 +42,8 @@ class Redis(ServerSystem):
     title = "Redis"
     summary = "Redis with Sentinel: asynchronous replication, so acknowledged writes may be lost"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     options: ClassVar = {"fsync": ("off", "on"), "settings": SETTINGS}
     tunable: ClassVar = {"hz": (10, 100), "repl-backlog-size": ("16kb", "1mb"), "repl-diskless-sync": ("yes", "no")}
     clients: ClassVar = {"register": "RedisRegister", "lock": "RedisLock"}
@@ -59,9 +63,7 @@ class Redis(ServerSystem):
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. The first node starts as the master; all start at once."""
-        # The Sentinel is a child of the server, so that both are killed and paused together.
-        script = '"$1" "$2/sentinel.conf" --sentinel & exec "$1" "$2/redis.conf"'
-        self.commands = {node.name: ["sh", "-c", script, "sh", *self.installed.command, node.folder] for node in nodes}
+        self.commands = {node.name: [*self.installed.command, f"{node.folder}/redis.conf"] for node in nodes}
         self._names = {node.ip: node.name for node in nodes}
         settings = self.drawn | (_FLUSHED if self.chosen["fsync"] == "on" else {})
         await asyncio.gather(*(_configure(node, nodes, settings) for node in nodes))
@@ -71,6 +73,14 @@ class Redis(ServerSystem):
             return await self.ready(node) and await _knows_all(node, len(nodes) - 1)
 
         await self.wait(nodes, complete, "find the others", SERVING_TIMEOUT_S)
+
+    def beside(self, node: Node) -> Sequence[str]:
+        """Return the arguments of the node's Sentinel."""
+        return f"{node.folder}/sentinel.conf", "--sentinel"
+
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        return await version_of(node)
 
     async def ready(self, node: Node) -> bool:
         """Say whether the node's Sentinel answers, and its Redis is a master or connected to one."""
@@ -120,6 +130,12 @@ async def ask(ip: str, port: int, words: str) -> dict[str, str]:
         finally:
             writer.close()
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+
+
+async def version_of(node: Node) -> str:
+    """Ask a node's server for its version. Valkey also tells that of the Redis with which it is compatible."""
+    said = await ask(node.ip, PORT, "INFO server")
+    return said.get("valkey_version") or said["redis_version"]
 
 
 async def _in_background(command: str, count: str, busy: str, _: Redis, node: Node) -> dict[str, Any]:

@@ -6,22 +6,25 @@ import asyncio
 from collections.abc import Sequence
 from typing import ClassVar, Final
 
-from kingslayer.clusters.systems.redis.install import VERSIONS, install
-from kingslayer.clusters.systems.redis.system import PORT, ask
-from kingslayer.clusters.systems.shared.server import Installed, ServerSystem
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.redis.system import PORT, ask, version_of
+from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import InternalError
 from kingslayer.protocols import Node
 
 SERVING_TIMEOUT_S: Final = 20.0
 
 
-class Redlock(ServerSystem):
+class Redlock(UpgradeSystem):
     """Independent Redis servers, as the algorithm Redlock asks for; five are usual."""
 
     name = "redlock"
     title = "Redlock"
     summary = "Redlock: locks that a majority of independent Redis servers grants, in memory only"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     clients: ClassVar = {"lock": "RedlockLock"}
     port = PORT
     extra = "redis"
@@ -43,6 +46,10 @@ class Redlock(ServerSystem):
         except OSError:
             return False
         return True
+
+    async def running_version(self, node: Node) -> str:
+        """See HasUpgrades."""
+        return await version_of(node)
 
     def address(self, node: Node) -> str:
         """Return the addresses of all servers, with commas between: a client of Redlock asks all of them.

@@ -2,10 +2,42 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.errors import UsageError
+
+VERSION: Final = r"\d+\.\d+\.\d+(?:[-+][\w.+-]+)?"
+"""A regular expression for the version of a release or a build, such as 3.7.0-alpha.0."""
+
+
+def numbers(version: str) -> tuple[int, ...]:
+    """Return the numbers by which versions are ordered: (3, 7, 0) for 3.7.0-alpha.0."""
+    return tuple(map(int, re.split("[-+]", version)[0].split(".")))
+
+
+def choose_release(version: str, versions: Sequence[str], oldest: str, system: str) -> str:
+    """Return the version of a server that was asked for; the newest known one for "".
+
+    Args:
+        version: what the user typed, or what a build has told.
+        versions: the known versions, the newest last.
+        oldest: every release from this one on is accepted, too; "" accepts none.
+        system: its name, for the message.
+
+    Raises:
+        UsageError: it is no version, or too old.
+    """
+    if not version or version in versions:
+        return version or versions[-1]
+    others = f", give the full number of any release from {oldest} on" if oldest else ""
+    hint = f"choose one of {', '.join(versions)}{others}, or test your own build with --binary FILE or --image NAME"
+    if not (oldest and re.fullmatch(VERSION, version)):
+        raise UsageError(f"{system} {version} is not a known version", hint)
+    if numbers(version) < numbers(oldest):
+        raise UsageError(f"{system} {version} is too old: kingslayer knows the settings from {oldest} on", hint)
+    return version
 
 
 def choose_version(version: str, versions: Sequence[str], system: str) -> str:

@@ -11,9 +11,11 @@ from importlib import import_module
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Any, ClassVar, Final
 
-from kingslayer.clusters.systems.shared.choices import choose, choose_version
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.shared.builds import Build, Program
+from kingslayer.clusters.systems.shared.choices import choose, choose_release, numbers
 from kingslayer.errors import ClusterError, InternalError, UsageError
 from kingslayer.facets import Facet
 from kingslayer.protocols import FacetFactory, Node
@@ -33,20 +35,6 @@ done
 """
 
 
-class Installed(NamedTuple):
-    """Where a server's files are on this host, and at the same paths on every node.
-
-    Attributes:
-        paths: the files and folders that a node must be able to read.
-        command: the program, with the arguments that it always needs.
-        environment: the variables that it needs, such as LD_LIBRARY_PATH.
-    """
-
-    paths: tuple[Path, ...]
-    command: tuple[str, ...]
-    environment: Mapping[str, str] = MappingProxyType({})
-
-
 class ServerSystem(ABC):
     """A System whose nodes run one server program each.
 
@@ -55,7 +43,11 @@ class ServerSystem(ABC):
 
     Attributes:
         title: the name as its makers write it, for messages.
-        versions: the versions that can be installed, the newest last.
+        versions: the versions that are tested with kingslayer, the newest last.
+        oldest: the first version whose settings and answers are understood. Every release from it on can be fetched.
+            Empty where there are no releases but `versions`.
+        program: how to recognize the server in a build of the user's.
+        builds: the hash of that build by its kind, for run.json; empty for a release.
         options: what `--option` may set: by name the allowed values, the default first.
         tunable: the server's own settings, with the values from which `settings=random` draws. None of them may
             weaken a promise.
@@ -65,30 +57,40 @@ class ServerSystem(ABC):
         port: the port at which a node serves its clients.
         nodes: the nodes of the cluster. `boot` sets them, or the harness in a client process.
         extra: the optional dependencies of kingslayer that the clients import; "" where they need none.
+        environment: the variables that every build of the server gets.
         commands: by node name, the command line of its server; `boot` sets them.
 
     Args:
-        version: one of `versions`; "" is the newest.
-        options: the options of the run; those of the workload are ignored.
+        version: a release; "" is the newest of `versions`, or that of the build.
+        options: the options of the run; those of the workload are ignored. `binary` or `image` names a build.
 
     Raises:
-        UsageError: the version is unknown, or an option has a wrong value.
+        UsageError: the version is unknown, an option has a wrong value, or the build is not one of this system.
     """
 
     name: ClassVar[str]
     title: ClassVar[str]
     summary: ClassVar[str]
     versions: ClassVar[Sequence[str]]
+    oldest: ClassVar[str] = ""
+    program: ClassVar[Program]
     options: ClassVar[Mapping[str, Sequence[str]]] = MappingProxyType({})
     tunable: ClassVar[Mapping[str, Sequence[object]]] = MappingProxyType({})
     clients: ClassVar[Mapping[str, str]]
     port: ClassVar[int]
     extra: ClassVar[str] = ""
+    environment: ClassVar[Mapping[str, str]] = MappingProxyType({})
     backends: Sequence[str] = ("docker", "netns", "ssh")
     logs: Sequence[str] = (LOG,)
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
-        self.version = choose_version(version, self.versions, self.title)
+        self.build = self._find_build(version, options)
+        self.builds = {self.build.kind: self.build.digest} if self.build else {}
+        self.version = choose_release(
+            self.build.version if self.build else version, self.versions, self.oldest, self.title
+        )
+        if self.build:
+            self.backends = [name for name in self.backends if name != "memory"]
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
         random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
         tunable = self.tunable if self.chosen.get("settings") == "random" else {}
@@ -97,6 +99,16 @@ class ServerSystem(ABC):
         self.nodes: Sequence[Node] = ()
         self.commands: dict[str, Sequence[str]] = {}
 
+    def _find_build(self, version: str, options: Mapping[str, Any]) -> Build | None:
+        binary, image = options.get("binary"), options.get("image")
+        if not (binary or image):
+            return None
+        build = self.program.binary(binary) if binary else self.program.image(str(image))
+        if version not in ("", build.version):
+            what = f"{build.name} is {self.title} {build.version}, not {version}"
+            raise UsageError(what, f"leave out the version; to upgrade from {version}, give the build as --upgrade-to")
+        return build
+
     @abstractmethod
     def _install(self) -> Installed:
         """Return the server's files on this host, after fetching them where they are missing."""
@@ -104,7 +116,7 @@ class ServerSystem(ABC):
     @cached_property
     def installed(self) -> Installed:
         """The server's files on this host."""
-        return self._install()
+        return self.build.installed if self.build else self._install()
 
     async def install(self) -> Sequence[Path]:
         """See System. This blocks, and starts no thread: a process with threads cannot enter the netns backend."""
@@ -114,15 +126,27 @@ class ServerSystem(ABC):
         """See System."""
         if node.name not in self.commands:
             raise InternalError(f"{node.name}: started before the cluster was booted")
-        await node.start(self.commands[node.name], env=self.installed.environment, log=LOG)
+        installed = self.installed_on(node)
+        argv = [*installed.command, *self.commands[node.name][len(self.installed.command) :]]
+        beside = [*installed.command, *more] if (more := self.beside(node)) else []
+        env = {**installed.environment, **self.environment}
+        await node.start(argv, env=env, log=LOG, root=installed.root, beside=beside)
+
+    def installed_on(self, node: Node) -> Installed:
+        """Return the files with which a node's server starts next."""
+        return self.installed
+
+    def beside(self, node: Node) -> Sequence[str]:
+        """Return the arguments of a second process of the same program on a node; empty if there is none."""
+        return ()
 
     @abstractmethod
     async def ready(self, node: Node) -> bool:
         """See System."""
 
-    def is_at_least(self, *numbers: int) -> bool:
+    def is_at_least(self, *wanted: int) -> bool:
         """Say whether the version is this one or a later one, such as (3, 5)."""
-        return tuple(map(int, self.version.split("."))) >= numbers
+        return numbers(self.version) >= wanted
 
     def address(self, node: Node) -> str:
         """Return where a node serves its clients, as "ip:port"."""
@@ -176,8 +200,9 @@ class ServerSystem(ABC):
 
     async def _failed(self, node: Node, what: str, reason: str) -> ClusterError:
         tail = (await node.read(LOG, tail_bytes=LOG_TAIL_BYTES)).decode(errors="replace").strip()
+        origin = f" ({self.build.name})" if self.build else ""
         return ClusterError(
-            f"{node.name}: {self.title} {self.version} did not {what}: {reason}",
+            f"{node.name}: {self.title} {self.version}{origin} did not {what}: {reason}",
             f"see the last lines of its log:\n{tail or '(the log is empty)'}",
         )
 

@@ -2,39 +2,61 @@
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
-from kingslayer.clusters.systems.shared.server import LOG, Installed, ServerSystem
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.shared.choices import numbers
+from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.errors import UsageError
 from kingslayer.protocols import Node
 
 
 class UpgradeSystem(ServerSystem):
     """Implements HasUpgrades, except `running_version`. The new version gets the configuration of the old one.
 
-    A node may go back only between two patch releases, such as 3.5.1 and 3.5.16, which have the same formats.
+    The next version is the option `upgrade_to`: a release, a binary or an image. Without it, a release is followed by
+    the next one of `versions`. A node may go back only between two patch releases, such as 3.5.1 and 3.5.16, which have
+    the same formats.
     """
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
-        self.next_version = [*self.versions, ""][self.versions.index(self.version) + 1]
-        self.may_go_back = self.next_version.split(".")[:2] == self.version.split(".")[:2]
         self.upgraded: set[str] = set()
+        later = [each for each in self.versions if numbers(each) > numbers(self.version)]
+        self.next_version = later[0] if later and self.can_upgrade_to(later[0]) else ""
+        if wanted := options.get("upgrade_to"):
+            self._next = self._successor(wanted)
+            self.next_version = self._next.version
+            self.builds |= {f"next {kind}": digest for kind, digest in self._next.builds.items()}
+            if not self.can_upgrade_to(self.next_version):
+                what = f"{self.title} {self.version} cannot be upgraded to {self.next_version} node by node"
+                raise UsageError(what, "start with the release before that one")
+        self.may_go_back = bool(self.next_version) and numbers(self.next_version)[:2] == numbers(self.version)[:2]
+
+    def can_upgrade_to(self, version: str) -> bool:
+        """Say whether the makers support this step. A server that ends after another one has broken no promise."""
+        return numbers(version)[:2] >= numbers(self.version)[:2]
+
+    def _successor(self, wanted: str) -> Self:
+        """Return the system with a version, a binary or an image, whichever the text names."""
+        if re.fullmatch(self.program.version, wanted):
+            return type(self)(wanted)
+        is_file = wanted.startswith((".", "/", "~")) or os.path.exists(wanted)
+        return type(self)("", {"binary" if is_file else "image": wanted})
 
     @cached_property
-    def _next(self) -> Installed:
-        return type(self)(self.next_version).installed
+    def _next(self) -> Self:
+        return type(self)(self.next_version)
 
     async def install_next(self) -> Sequence[Path]:
         """See HasUpgrades."""
-        return self._next.paths
+        return self._next.installed.paths
 
-    async def start(self, node: Node) -> None:
-        """See System."""
-        if node.name not in self.upgraded:
-            await super().start(node)
-            return
-        arguments = self.commands[node.name][len(self.installed.command) :]
-        await node.start([*self._next.command, *arguments], env=self._next.environment, log=LOG)
+    def installed_on(self, node: Node) -> Installed:
+        """Return the next version for a node that was upgraded."""
+        return self._next.installed if node.name in self.upgraded else self.installed

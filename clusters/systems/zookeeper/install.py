@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
+from kingslayer.clusters.packages.binaries import content_name
+from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
+from kingslayer.clusters.packages.foreign_image import Image
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Source
-from kingslayer.clusters.systems.shared.server import Installed
+from kingslayer.clusters.systems.shared.builds import Program
+from kingslayer.errors import UsageError
 
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {
     "3.8.0": [Packages("bookworm", ["libzookeeper-java"])],
@@ -17,6 +24,7 @@ SOURCES: Final[Mapping[str, Sequence[Source]]] = {
 }
 
 VERSIONS: Final = tuple(SOURCES)
+OLDEST: Final = "3.6"
 
 # One Java with the libraries of ZooKeeper runs all versions. It needs the C library of this suite or a later one, which
 # every node has.
@@ -36,6 +44,11 @@ _JAVA: Final = Server(
 _LIBRARIES: Final = ("slf4j-api", "slf4j-simple", "metrics-core", "snappy-java")
 
 
+_JARS: Final = ("zookeeper-[0-9]*.jar", "zookeeper.jar")
+_JAR_FOLDERS: Final = ("lib", ".", "zookeeper-server/target")
+"""Where the server's jar is in a distribution, in a folder of jars, and in a source tree after `mvn package`."""
+
+
 def install(version: str) -> Installed:
     """Return a Java with ZooKeeper's jars on this host, after fetching them where they are missing.
 
@@ -43,9 +56,59 @@ def install(version: str) -> Installed:
         ClusterError: no source has them.
     """
     java, files = ensure(_JAVA), ensure(Server("zookeeper", version, SOURCES[version]))
+    if jar := _server_jar(files, "apache-zookeeper-*/lib"):
+        return _with_java(files, _class_path(jar))
     jars = [find(files, f"usr/share/java/{name}.jar") for name in ("zookeeper", "zookeeper-jute")]
-    jars += [find(java, f"usr/share/java/{name}.jar") for name in _LIBRARIES]
-    program = find(java, "usr/lib/jvm/java-17-openjdk-*/bin/java")
-    return Installed(
-        (java, files), (str(program), "-cp", ":".join(map(str, jars))), {"LD_LIBRARY_PATH": libraries(java)}
-    )
+    return _with_java(files, [*jars, *(find(java, f"usr/share/java/{name}.jar") for name in _LIBRARIES)])
+
+
+class Jars(Program):
+    """A build of ZooKeeper: the server's jar with those beside it. An image brings its own Java."""
+
+    def from_file(self, path: Path) -> tuple[Installed, Path]:
+        """Return the server in a jar, in a folder of _JAR_FOLDERS, or around the script bin/zkServer.sh."""
+        top = path.resolve().parents[1] if path.suffix == ".sh" else path
+        jar = path if path.suffix == ".jar" and path.is_file() else _server_jar(top, *_JAR_FOLDERS)
+        if jar is None:
+            raise UsageError(f"{path} has no jar of ZooKeeper", "give the jar, or the folder of a distribution")
+        sources = _class_path(jar.absolute())
+        places = [Path(str(number), source.name) for number, source in enumerate(sources)]
+
+        def fill(folder: Path) -> None:
+            for source, place in zip(sources, places, strict=True):
+                (folder / place.parent).mkdir()
+                (shutil.copytree if source.is_dir() else shutil.copyfile)(source, folder / place)
+
+        files = copy_once(content_name("jars", [source for source in sources if source.is_file()]), path, fill)
+        return _with_java(files, [files / place for place in places]), jar
+
+    def from_image(self, image: Image) -> tuple[str, ...]:
+        """Return the image's Java with the jars of a distribution at its top, in /opt or in /usr/share."""
+        java = image.which("java")
+        jar = _server_jar(image.folder, "lib", "*/lib", "opt/*/lib", "opt/*/*/lib", "usr/share/*/lib")
+        if java is None or jar is None:
+            return ()
+        return java, "-cp", ":".join(f"/{path.relative_to(image.folder)}" for path in _class_path(jar))
+
+
+def _server_jar(top: Path, *folders: str) -> Path | None:
+    found = (path for folder in folders for name in _JARS for path in sorted(top.glob(f"{folder}/{name}")))
+    return next((path for path in found if not path.stem.endswith(("-tests", "-sources", "-javadoc"))), None)
+
+
+def _class_path(jar: Path) -> list[Path]:
+    """Return the server's jar, its libraries, and the settings of its log, without which it logs every request."""
+    others = sorted({*jar.parent.glob("*.jar"), *jar.parent.glob("lib/*.jar")} - {jar})
+    return [jar, *others, *[path for path in (above / "conf" for above in jar.parents[1:3]) if path.is_dir()][:1]]
+
+
+def _with_java(files: Path, class_path: Sequence[Path]) -> Installed:
+    java = ensure(_JAVA)
+    program = find(java, "usr/lib/jvm/java-17-openjdk-*/bin/java", "lib/jvm/bin/java", "bin/java")
+    command = (str(program), "-cp", ":".join(map(str, class_path)))
+    return Installed((java, files), command, {"LD_LIBRARY_PATH": libraries(java)})
+
+
+PROGRAM: Final = Jars(
+    ("zookeeper.jar",), ("org.apache.zookeeper.version.VersionInfoMain",), "ZooKeeper, version ", r"\d+\.\d+\.\d+"
+)

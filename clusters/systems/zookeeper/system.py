@@ -6,9 +6,10 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from kingslayer.clusters.systems.shared.server import SETTINGS, Installed, write_files
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
-from kingslayer.clusters.systems.zookeeper.install import VERSIONS, install
+from kingslayer.clusters.systems.zookeeper.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
 
 CLIENT_PORT: Final = 2181
@@ -39,6 +40,8 @@ class ZooKeeper(UpgradeSystem):
     title = "ZooKeeper"
     summary = "ZooKeeper: tree of nodes on Zab; linearizable writes, three ways to read"
     versions = VERSIONS
+    oldest = OLDEST
+    program = PROGRAM
     options: ClassVar = {"reads": ("quorum", "sync", "plain"), "fsync": ("on", "off"), "settings": SETTINGS}
     tunable: ClassVar = {
         "snapCount": (100, 1000, 10_000),

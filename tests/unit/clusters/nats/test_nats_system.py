@@ -6,15 +6,15 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import pytest
 
+from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.nats import Nats, system
 from kingslayer.clusters.systems.nats.connection import Answered
 from kingslayer.clusters.systems.nats.outcomes import DEFINITE, is_definite
-from kingslayer.clusters.systems.shared.server import Installed
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.protocols import NodeStatus, System
 from tests.virtual_time import run
@@ -85,7 +85,7 @@ class Founding:
         self.did.append("configure")
         return 0, ""
 
-    async def start(self, argv: Sequence[str], *, env: Mapping[str, str], log: str) -> None:
+    async def start(self, argv: Sequence[str], **options: object) -> None:
         self.did.append("start")
 
     async def state(self) -> str:

@@ -1,0 +1,122 @@
+"""A container image of the user's, as a folder on this host.
+
+The engine only supplies the files. Each node's agent runs the server in them (agent/image_root.py), so an image works
+on every backend and with every fault.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import secrets
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kingslayer.clusters.backends import engine, engine_runs
+from kingslayer.clusters.backends.active_runs import ActiveRun
+from kingslayer.clusters.packages.copies import copy_once
+from kingslayer.clusters.packages.fetch import progress
+from kingslayer.clusters.packages.sources import SourceError, go_machine, run
+from kingslayer.errors import ClusterError, UsageError
+
+PREFIX: Final = "image-"
+PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class Image(NamedTuple):
+    """An unpacked image, and how its makers start it.
+
+    Attributes:
+        id: the engine's, which is a hash of the content.
+        folder: its files on this host.
+        entrypoint, command, environment, workdir: ENTRYPOINT, CMD, ENV and WORKDIR of its Dockerfile.
+    """
+
+    id: str
+    folder: Path
+    entrypoint: tuple[str, ...]
+    command: tuple[str, ...]
+    environment: Mapping[str, str]
+    workdir: str
+
+    def which(self, name: str) -> str | None:
+        """Return the path in the image of a program on its PATH, in its working folder or at its top."""
+        for folder in (*self.environment["PATH"].split(":"), self.workdir, "/"):
+            path = PurePosixPath("/", folder, name)
+            found = self.folder / path.relative_to("/")
+            if os.path.islink(found) or os.path.isfile(found):  # a link has its meaning only in the image
+                return str(path)
+        return None
+
+
+def unpack_image(name: str) -> Image:
+    """Return an image of the Docker engine, after unpacking it into the cache if it is new. It is never pulled.
+
+    Raises:
+        UsageError: the engine has no such image, or it is for another kind of machine.
+        ClusterError: no engine answers, or the cache cannot be written.
+    """
+    found = _inspect(name)
+    if (found["Os"], found["Architecture"]) != ("linux", go_machine()):
+        what = f"the image {name} is for {found['Os']}/{found['Architecture']}, not for this {platform.machine()}"
+        raise UsageError(what, f"build or pull it with --platform linux/{go_machine()}")
+    identity, config = found["Id"], found.get("Config") or {}
+
+    def fill(folder: Path) -> None:
+        with progress(f"unpacking the image {name}"), container(identity, "none") as created:
+            _export(created, folder)
+
+    return Image(
+        id=identity,
+        folder=copy_once(f"{PREFIX}{identity.rpartition(':')[2][:16]}", f"the image {name}", fill),
+        entrypoint=tuple(config.get("Entrypoint") or ()),
+        command=tuple(config.get("Cmd") or ()),
+        environment={"PATH": PATH} | dict(each.partition("=")[::2] for each in config.get("Env") or ()),
+        workdir=config.get("WorkingDir") or "/",
+    )
+
+
+def is_image(path: Path) -> bool:
+    """Say whether a path is the folder of an unpacked image."""
+    return path.parent.name.startswith(PREFIX) and path.parent.parent.name == "builds"
+
+
+@contextmanager
+def container(image: str, program: str, *arguments: str) -> Iterator[str]:
+    """Create a container without a network, and give its id. It is removed at the end, or by the next run.
+
+    Raises:
+        SourceError: the engine refuses it.
+    """
+    run_id = secrets.token_hex(4)
+    active = ActiveRun(run_id)
+    try:
+        argv = ["docker", "create", "--pull=never", "--network=none", f"--label={engine_runs.LABEL}={run_id}"]
+        yield run(image, [*argv, f"--entrypoint={program}", image, *arguments], cwd=Path("/")).strip()
+    finally:
+        engine_runs.remove(run_id)
+        active.end()
+
+
+def _inspect(name: str) -> dict[str, Any]:
+    if not isinstance(state := engine.look(), str):
+        raise ClusterError(f"the image {name} cannot be read: {state.reason}", state.remedy)
+    done = subprocess.run(["docker", "image", "inspect", "--", name], capture_output=True)  # noqa: S603, S607
+    if done.returncode:
+        raise UsageError(f"the Docker engine has no image {name}", "get it with docker build or docker pull")
+    found: dict[str, Any] = msgspec.json.decode(done.stdout)[0]
+    return found
+
+
+def _export(created: str, folder: Path) -> None:
+    """Write the files of a container into a folder. They belong to this user, and devices are left out."""
+    tar = ["tar", "-x", "--no-same-owner", "--anchored", "--exclude=dev/*", "-C", str(folder)]
+    with subprocess.Popen(["docker", "export", created], stdout=subprocess.PIPE) as export:  # noqa: S603, S607
+        done = subprocess.run(tar, stdin=export.stdout, capture_output=True, errors="replace")  # noqa: S603
+    if done.returncode or export.returncode:
+        raise SourceError(done.stderr.strip().partition("\n")[0] or "docker export failed")

@@ -1,0 +1,151 @@
+"""The user's own build of a shipped system: a binary or an image, in place of a release."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+import signal
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Final, NamedTuple
+
+from kingslayer.clusters.packages.binaries import copy_binary, sha256
+from kingslayer.clusters.packages.foreign_image import Image, container, unpack_image
+from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.packages.sources import SourceError
+from kingslayer.clusters.systems.shared.choices import VERSION
+from kingslayer.errors import UsageError
+from kingslayer.nodes import Root
+
+ASK_LIMIT_S: Final = 20.0
+ANSWER_BYTES_MAX: Final = 1 << 16
+QUOTE_CHARS_MAX: Final = 120
+
+
+class Build(NamedTuple):
+    """A build that has told its version.
+
+    Attributes:
+        kind: "binary" or "image".
+        name: as the user typed it.
+        digest: the SHA-256 of the file, or the id of the image.
+        version: such as "3.7.0-alpha.0".
+        installed: its files.
+    """
+
+    kind: str
+    name: str
+    digest: str
+    version: str
+    installed: Installed
+
+
+@dataclass(frozen=True)
+class Program:
+    """How to recognize a system's server in a build.
+
+    Attributes:
+        names: of its executable file, to find it in an image.
+        question: the arguments with which it prints its version and ends.
+        answer: a regular expression for what it prints before the version.
+        version: a regular expression for the version.
+    """
+
+    names: Sequence[str]
+    question: Sequence[str]
+    answer: str
+    version: str = VERSION
+
+    def binary(self, name: str) -> Build:
+        """Return the build in a file.
+
+        Raises:
+            UsageError: it is missing, does not start, or is another program.
+        """
+        installed, file = self.from_file(Path(name).expanduser())
+        digest = sha256(file)
+        told = _ask_here(name, digest, (*installed.command, *self.question), tuple(installed.environment.items()))
+        return Build("binary", name, digest, self._version(name, told), installed)
+
+    def image(self, name: str) -> Build:
+        """Return the build in an image of the Docker engine.
+
+        Raises:
+            UsageError: it is missing, or has no such server, or that does not start.
+            ClusterError: no engine answers.
+        """
+        image, what = unpack_image(name), f"the image {name}"
+        if not (command := self.from_image(image)):
+            raise UsageError(f"{what} has no {self.names[0]} on its PATH", "make the server its ENTRYPOINT")
+        version = self._version(f"{command[0]} of {what}", _ask_in(what, image.id, (*command, *self.question)))
+        installed = Installed((image.folder,), command, image.environment, Root(str(image.folder), image.workdir))
+        return Build("image", name, image.id, version, installed)
+
+    def from_file(self, path: Path) -> tuple[Installed, Path]:
+        """Return the server at a path of the user's, and the file whose hash stands for it."""
+        return copy_binary(path), path
+
+    def from_image(self, image: Image) -> tuple[str, ...]:
+        """Return the command of the server in an image; empty if there is none.
+
+        The server is preferred to the ENTRYPOINT, which is often a script that adds a configuration of its own.
+        """
+        named = (word for word in (*image.entrypoint[:1], *image.command[:1]) if PurePosixPath(word).name in self.names)
+        for path in filter(None, (*named, *map(image.which, self.names))):
+            return (path,)
+        return image.entrypoint or image.command[:1]
+
+    def _version(self, what: str, told: str) -> str:
+        if found := re.search(f"{self.answer}({self.version})", told):
+            return found[1]
+        said = repr(told.strip().partition("\n")[0][:QUOTE_CHARS_MAX]) if told.strip() else "nothing"
+        message = f"{what} is not {self.names[0]}, or does not start: to {' '.join(self.question)} it says {said}"
+        raise UsageError(message, "give a build of this system's server, or describe it as a system of your own")
+
+
+@functools.cache
+def _ask_here(what: str, digest: str, argv: Sequence[str], variables: Sequence[tuple[str, str]]) -> str:
+    """Return what a program prints on this host. A file with the same digest is asked once."""
+    try:
+        return _output(what, argv, {"PATH": os.environ.get("PATH", os.defpath), **dict(variables)})
+    except OSError as error:
+        hint = f"it must run on this machine, which is {os.uname().machine}"
+        raise UsageError(f"{what} does not start: {error.strerror}", hint) from error
+
+
+@functools.cache
+def _ask_in(what: str, image: str, argv: Sequence[str]) -> str:
+    """Return what a program prints in an image."""
+    try:
+        with container(image, *argv) as created:
+            return _output(what, ["docker", "start", "--attach", created], os.environ)
+    except SourceError as error:
+        raise UsageError(f"{what} does not start: {error}", "try it with docker run") from error
+
+
+def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
+    """Run a program in an empty folder, and return the beginning of its output. Nothing of it is left afterwards."""
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        subprocess.Popen(  # noqa: S603 (the user asked for this program)
+            argv, cwd=folder, env=env, start_new_session=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        ) as process,
+    ):  # fmt: skip
+        try:
+            code = process.wait(ASK_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            hint = "give a build of this system's server: it prints its version and ends"
+            raise UsageError(f"{what} does not tell its version within {ASK_LIMIT_S:g} s", hint) from None
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+        assert process.stdout is not None
+        os.set_blocking(process.stdout.fileno(), False)  # a daemon that it has started may hold the pipe
+        told = (process.stdout.read(ANSWER_BYTES_MAX) or b"").decode(errors="replace")
+    return told or (signal.strsignal(-code) or "" if code < 0 else "")
