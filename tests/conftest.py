@@ -21,6 +21,7 @@ SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
 settings.register_profile("ci", max_examples=100, deadline=None, derandomize=True, suppress_health_check=SLOW)
 settings.register_profile("fuzz", max_examples=100_000, deadline=None, suppress_health_check=SLOW)
 settings.load_profile("ci")
+os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
 
 
 def pytest_configure(config: pytest.Config) -> None:

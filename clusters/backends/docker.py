@@ -54,7 +54,11 @@ class DockerBackend(RemoteBackend):
 
     def probe(self) -> Unavailable | None:
         found = engine.look()
-        return None if isinstance(found, str) else found
+        if not isinstance(found, str):
+            return found
+        if not subnets.free(subnets.routed()):
+            return Unavailable(subnets.NONE_FREE, subnets.NONE_FREE_HINT)
+        return engine.why_unreachable()
 
     def enter(self) -> None:
         """Build the image of the nodes where it is missing."""
@@ -105,13 +109,15 @@ class DockerBackend(RemoteBackend):
         """Create the network of the nodes, and return its subnet."""
         leftovers.sweep(docker=True)
         self._run = ActiveRun(self.run_id)
+        refused: list[IPv4Network] = []
         for attempt in range(SUBNET_TRIES):
-            subnet = subnets.pick(subnets.routed())
+            subnet = subnets.pick([*subnets.routed(), *refused])
             try:
                 engine_runs.create_network(self.run_id, self._network, subnet, str(subnet[subnets.HARNESS]))
             except ClusterError as error:
                 if attempt == SUBNET_TRIES - 1 or "overlap" not in error.message.lower():
                     raise
+                refused.append(subnet)
             else:
                 return subnet
         raise AssertionError("unreachable: the last try returns or raises")

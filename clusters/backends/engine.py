@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import functools
+import os
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Final
 
+from kingslayer.clusters.distributions import install_command
 from kingslayer.errors import ClusterError
 from kingslayer.protocols import Unavailable
 
@@ -15,6 +19,7 @@ if TYPE_CHECKING:
 
 ANSWER_LIMIT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 60.0
+_ROOTLESS: Final = re.compile(r'name=rootless|"rootless": ?true')  # as Docker and as Podman say it
 
 
 def look() -> Unavailable | str:
@@ -23,13 +28,56 @@ def look() -> Unavailable | str:
     try:
         done = subprocess.run(argv, capture_output=True, text=True, timeout=ANSWER_LIMIT_S)  # noqa: S603
     except FileNotFoundError:
-        return Unavailable("the docker command is not installed", "install Docker (Debian: apt-get install docker.io)")
+        return Unavailable("the docker command is not installed", install_command("docker"))
     except subprocess.TimeoutExpired:
         return Unavailable(f"the Docker engine does not answer within {ANSWER_LIMIT_S:g} s", "restart the engine")
     if done.returncode == 0:
         return done.stdout.strip()
     error = explain(done.stderr)
     return Unavailable(error.message, error.hint)
+
+
+def is_rootless() -> bool:
+    """Say whether the engine runs without root, as rootless Docker and Podman do."""
+    return _ROOTLESS.search(_info()) is not None
+
+
+def why_unreachable() -> Unavailable | None:
+    """Return why this machine has no route to the engine's containers; None if it should have one."""
+    return judge_engine(_info(), os.environ.get("DOCKER_HOST", ""), os.uname().release)
+
+
+def judge_engine(info: str, host: str, kernel: str) -> Unavailable | None:
+    """Return why the containers of an engine cannot be reached, or None.
+
+    Args:
+        info: what `docker info` says, as JSON.
+        host: the value of DOCKER_HOST.
+        kernel: the release of this machine's kernel.
+    """
+    remedy = "use --backend netns, or an engine that runs as root on this machine (docker context use default)"
+    theirs = re.search(r'"KernelVersion": ?"([^"]+)"', info)
+    if _ROOTLESS.search(info):
+        kind = "is rootless"
+    elif re.search(r'"OperatingSystem": ?"Docker Desktop', info):
+        kind = "is Docker Desktop"
+    elif host.startswith("ssh://") or (theirs and theirs[1] != kernel):
+        kind = "runs on another machine, or in a virtual one"
+    else:
+        return None
+    return Unavailable(
+        f"the Docker engine {kind}, so this machine cannot reach the addresses of its containers", remedy
+    )
+
+
+@functools.cache
+def _info() -> str:
+    """Return what the engine says of itself, as JSON; "" if it does not answer."""
+    argv = ["docker", "info", "--format", "{{json .}}"]
+    try:
+        return subprocess.run(argv, capture_output=True, text=True, timeout=CALL_TIMEOUT_S).stdout  # noqa: S603
+    except (FileNotFoundError, subprocess.TimeoutExpired):
+        return ""
 
 
 @contextmanager

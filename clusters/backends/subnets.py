@@ -7,18 +7,49 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
+from kingslayer.errors import ClusterError
+
 HARNESS = 1  # the last number of the harness's address
 FIRST_NODE = 11
 NODES_MAX = 200
+RANGES = (("10.128.0.0/10", "10.192.0.0/11"), ("172.16.0.0/12",), ("192.168.128.0/17",), ("198.18.0.0/15",))
+"""Private addresses, and last those for benchmarks. A later range is used if a VPN's routes cover the others."""
+DEFAULT_BITS_MAX = 2
+"""A full tunnel replaces the default route by 0.0.0.0/1 and 128.0.0.0/1. Routes that wide name no network."""
+NONE_FREE = "this machine has routes to all private addresses, so no subnet is free for the nodes"
+NONE_FREE_HINT = "disconnect the VPN, or use --backend netns, whose addresses this machine's routes do not see"
+
+
+def free(taken: Iterable[IPv4Network]) -> list[IPv4Network]:
+    """Return the parts of the first of RANGES that overlap none of `taken` and have room for a /24."""
+    taken = [other for other in taken if other.prefixlen > DEFAULT_BITS_MAX]
+    for group in RANGES:
+        left = [IPv4Network(each) for each in group]
+        for other in taken:
+            left = [rest for part in left for rest in _without(part, other) if rest.prefixlen <= 24]
+        if left:
+            return left
+    return []
+
+
+def _without(part: IPv4Network, other: IPv4Network) -> Iterable[IPv4Network]:
+    if not part.overlaps(other):
+        return [part]
+    return part.address_exclude(other) if other.subnet_of(part) else []
 
 
 def pick(taken: Iterable[IPv4Network]) -> IPv4Network:
-    """Return a random /24 of 10.128.0.0 to 10.223.255.255 that overlaps none of `taken`."""
-    taken = list(taken)
-    while True:
-        subnet = IPv4Network(f"10.{128 + secrets.randbelow(96)}.{secrets.randbelow(256)}.0/24")
-        if not any(subnet.overlaps(other) for other in taken):
-            return subnet
+    """Return a random /24 that overlaps none of `taken`.
+
+    Raises:
+        ClusterError: there is none.
+    """
+    parts = free(taken)
+    if not parts:
+        raise ClusterError(NONE_FREE, NONE_FREE_HINT)
+    random = secrets.SystemRandom()  # a seeded generator would give parallel runs the same subnet
+    (part,) = random.choices(parts, [each.num_addresses for each in parts])
+    return IPv4Network((int(part.network_address) + random.randrange(0, part.num_addresses, 256), 24))
 
 
 def split(subnet: IPv4Network, nodes: int) -> tuple[str, list[str]]:

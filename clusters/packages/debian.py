@@ -1,7 +1,8 @@
-"""Packages of any Debian suite, from the mirror that this host's apt uses. apt checks Debian's signatures.
+"""Packages of any Debian suite, through apt, which checks Debian's signatures.
 
 apt-get runs with its own configuration, lists and cache, so it needs no root and changes nothing on the host. It uses
-the mirror, keyring, proxy and credentials of the host's configuration, but not its hooks.
+the mirror, proxy and credentials of the host's configuration, but not its hooks. A host without a mirror of Debian,
+such as Ubuntu or Fedora, uses the apt and the mirror of Debian's image.
 """
 
 from __future__ import annotations
@@ -12,12 +13,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kingslayer.clusters.backends import engine
+from kingslayer.clusters.packages.base_image import base_image
 from kingslayer.clusters.packages.sources import CONNECT_TIMEOUT_S, SourceError, run
 
 _SUITES: Final = frozenset(
     ("oldstable", "stable", "testing", "unstable", "sid", "buster", "bullseye", "bookworm", "trixie", "forky", "duke")
 )
 """The suites of the Debian archive itself. Mirrors of security updates and backports have other suites."""
+KEYRING: Final = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
+_PROXIES: Final = ("http_proxy", "https_proxy", "no_proxy")
 
 
 class Mirror(NamedTuple):
@@ -34,21 +39,32 @@ class Mirror(NamedTuple):
 
 def find_mirror(etc: Path = Path("/etc/apt")) -> Mirror | None:
     """Return the mirror of the Debian archive in this host's sources; None if there is none."""
-    for entry in _entries(etc):
-        types, suites, components = (entry.get(name, "").split() for name in ("types", "suites", "components"))
-        if "deb" in types and "main" in components and _SUITES.intersection(suites) and entry.get("uris"):
-            signed_by = entry.get("signed-by", "")
-            return Mirror(entry["uris"].split()[0], signed_by if signed_by.startswith("/") else "")
-    return None
+    folder = etc / "sources.list.d"
+    paths = [etc / "sources.list", *sorted(folder.glob("*.list")), *sorted(folder.glob("*.sources"))]
+    texts = ((path.name, path.read_text(errors="replace")) for path in paths if path.is_file())
+    mirrors = [mirror for name, text in texts for mirror in _mirrors(name, text)]
+    return min(mirrors, key=lambda mirror: not mirror.uri.rstrip("/").endswith("/debian"), default=None)
 
 
-def _entries(etc: Path) -> Iterator[Mapping[str, str]]:
-    """Yield every source of the host's apt, with the field names of the newer format."""
-    for path in [etc / "sources.list", *sorted((etc / "sources.list.d").glob("*.list"))]:
-        if path.is_file():
-            yield from _one_line_entries(path.read_text(errors="replace").splitlines())
-    for path in sorted((etc / "sources.list.d").glob("*.sources")):
-        yield from _stanzas(path.read_text(errors="replace"))
+def _mirrors(name: str, text: str) -> Iterator[Mirror]:
+    """Yield the mirrors of Debian in a file of sources.
+
+    Vendors also call their suites "stable" or "bookworm". But they name a key of their own, or use a file of their own.
+    """
+    for entry in _stanzas(text) if name.endswith(".sources") else _one_line_entries(text.splitlines()):
+        types, suites, components = (entry.get(field, "").split() for field in ("types", "suites", "components"))
+        key = entry.get("signed-by", "")
+        is_debians = "/debian-archive-" in key if key else name.startswith(("sources.list", "debian."))
+        if is_debians and "deb" in types and "main" in components and _SUITES.intersection(suites):
+            yield from (Mirror(uri, key) for uri in entry.get("uris", "").split())
+
+
+def _in_image(image: str, folder: Path) -> list[str]:
+    """Return a command line that runs the words after it in Debian's image: as this user, and in this folder."""
+    argv = ["docker", "run", "--rm", "--pull=never", "--network=host", f"--volume={folder}:{folder}:z"]
+    if not engine.is_rootless():  # there, the container's root is this user
+        argv.append(f"--user={os.getuid()}:{os.getgid()}")
+    return [*argv, f"--workdir={folder}", *(f"--env={name}" for name in (*_PROXIES, "APT_CONFIG", "LC_ALL")), image]
 
 
 def _one_line_entries(lines: Iterable[str]) -> Iterator[Mapping[str, str]]:
@@ -83,7 +99,7 @@ def _stanzas(text: str) -> Iterator[Mapping[str, str]]:
 
 
 class Packages(NamedTuple):
-    """Packages of a Debian suite, from the host's mirror.
+    """Packages of a Debian suite, from the mirror of the host or of Debian's image.
 
     Attributes:
         suite: such as "bookworm".
@@ -118,13 +134,22 @@ class Packages(NamedTuple):
 
     def _apt(self, folder: Path, *command: str) -> None:
         """Run a command of apt-get on the packages, with fresh lists in the folder."""
-        mirror = find_mirror(self.etc)
-        if mirror is None:
-            raise SourceError(f"{self}: this host's apt has no mirror of Debian in {self.etc}")
-        env = os.environ | {"APT_CONFIG": str(self._configure(folder, mirror)), "LC_ALL": "C"}
-        run(self, ["apt-get", "--quiet", "update", "--error-on=any"], cwd=folder, env=env)
+        prefix, mirror = self._find_apt(folder)
+        env = os.environ | {"APT_CONFIG": str(self._configure(folder, mirror, prefix)), "LC_ALL": "C"}
+        run(self, [*prefix, "apt-get", "--quiet", "update", "--error-on=any"], cwd=folder, env=env)
         wanted = [f"{name}/{self.suite}" for name in self.names]
-        run(self, ["apt-get", "--quiet", *command, *wanted], cwd=folder, env=env)
+        run(self, [*prefix, "apt-get", "--quiet", *command, *wanted], cwd=folder, env=env)
+
+    def _find_apt(self, folder: Path) -> tuple[list[str], Mirror]:
+        """Return the words that must stand before the commands of apt, and the mirror of that apt."""
+        if mirror := find_mirror(self.etc):
+            return [], mirror
+        if image := base_image():
+            prefix = _in_image(image, folder)
+            text = run(self, [*prefix, "cat", "/etc/apt/sources.list.d/debian.sources"], cwd=folder)
+            for mirror in _mirrors("debian.sources", text):
+                return prefix, mirror
+        raise SourceError(f"{self}: {self.etc} has no mirror of Debian, and Docker cannot get Debian's image")
 
     def _file(self, folder: Path, name: str) -> Path:
         found = list(folder.glob(f"{name}_*.deb"))
@@ -132,11 +157,12 @@ class Packages(NamedTuple):
             raise SourceError(f"{self}: {name} was not downloaded")
         return found[0]
 
-    def _configure(self, folder: Path, mirror: Mirror) -> Path:
+    def _configure(self, folder: Path, mirror: Mirror, prefix: Sequence[str]) -> Path:
         """Write a configuration with which apt stores everything in the folder; return its path."""
         for name in ("lists/partial", "cache/archives/partial"):
             (folder / name).mkdir(parents=True)
-        option = f"[signed-by={mirror.signed_by}] " if mirror.signed_by else ""
+        key = mirror.signed_by or (KEYRING if KEYRING.exists() else "")  # not the other keys that the host trusts
+        option = f"[signed-by={key}] " if key else ""
         (folder / "sources.list").write_text(f"deb {option}{mirror.uri} {self.suite} main\n")
         (folder / "status").touch()
         settings = {
@@ -157,7 +183,7 @@ class Packages(NamedTuple):
             "Acquire::http::Timeout": CONNECT_TIMEOUT_S,
             "Acquire::https::Timeout": CONNECT_TIMEOUT_S,
         }
-        host = run(self, ["apt-config", "dump", "--no-empty"], cwd=folder).splitlines()
+        host = run(self, [*prefix, "apt-config", "dump", "--no-empty"], cwd=folder).splitlines()
         lines = [line for line in host if line.startswith("Acquire::") and "::IndexTargets" not in line]
         lines += [f'{name} "{value}";' for name, value in settings.items()]
         path = folder / "apt.conf"

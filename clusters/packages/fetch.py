@@ -1,7 +1,6 @@
 """Server files: from the user's cache, or from the first source that has them.
 
-An archive is unpacked only if SHA256SUMS has its hash, or if it is a package with Debian's signature: Debian builds its
-packages anew when it closes a security hole, and then removes the old ones. This host runs nothing out of an archive.
+This host runs nothing out of an archive, and unpacks only what its source has checked (sources.py, debian.py).
 The files appear in the cache in one step, so a crash never leaves a part of them. A file lock lets one process fetch
 while others wait.
 
@@ -10,7 +9,6 @@ Everything here blocks and leaves no thread behind, because a process with threa
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import os
 import platform
@@ -24,13 +22,11 @@ from typing import Final, NamedTuple
 
 from kingslayer.clusters.cache import cache_folder, locked
 from kingslayer.clusters.packages.debian import Packages
-from kingslayer.clusters.packages.sources import Source, SourceError, run
+from kingslayer.clusters.packages.sources import NotPublished, Source, SourceError, run
 from kingslayer.clusters.packages.unpack import unpack
-from kingslayer.errors import ClusterError
+from kingslayer.errors import ClusterError, UsageError
 
 PROGRESS_S: Final = 2
-SUMS: Final = Path(__file__).with_name("SHA256SUMS")
-"""The archives that no signature protects, as `sha256sum` lists them, in folders with the server's name and version."""
 
 _log = logging.getLogger(__name__)
 
@@ -53,6 +49,7 @@ def ensure(server: Server) -> Path:
     """Return the folder with a server's files in the cache, after fetching them if they are missing.
 
     Raises:
+        UsageError: the makers have no such release, and nobody else is asked for it.
         ClusterError: no source has them, or the cache cannot be written.
     """
     folder = cache_folder() / f"{server.name}-{server.version}-{platform.machine()}"
@@ -122,7 +119,8 @@ def progress(doing: str) -> Iterator[None]:
 
 def _fetch(server: Server, files: Path) -> None:
     """Try one source after the other. The files appear in one step."""
-    what, tried = f"{server.name} {server.version}", []
+    what = f"{server.name} {server.version}"
+    errors: list[SourceError] = []
     for source in server.sources:
         try:
             with progress(f"fetching {what}: {source}"), partial_folder(files.parent) as partial:
@@ -131,9 +129,6 @@ def _fetch(server: Server, files: Path) -> None:
                 archives = source.fetch(partial / "archives")
                 if isinstance(source, Packages):
                     require_version(server, archives[0])
-                else:
-                    for archive in archives:
-                        require_known(server, archive)
                 for archive in archives:
                     unpack(archive, partial / "files")
                 # on the nodes, servers run as another user
@@ -141,11 +136,13 @@ def _fetch(server: Server, files: Path) -> None:
                 os.replace(partial / "files", files)
                 return
         except SourceError as error:
-            tried.append(str(error))
-    raise ClusterError(
-        f"no source has {what} for {platform.machine()}:\n  - " + "\n  - ".join(tried),
-        f"make one of these reachable, unpack the server into {files} yourself, or choose another version",
-    )
+            errors.append(error)
+    others = "choose another version, or test your own build with --binary FILE or --image NAME"
+    if all(isinstance(error, NotPublished) for error in errors):
+        raise UsageError(f"{what} is not a known version: {errors[-1]}", others)
+    tried = "".join(f"\n  - {error}" for error in errors)
+    hint = f"make one of these reachable, unpack the server into {files} yourself, {others}"
+    raise ClusterError(f"no source has {what} for {platform.machine()}:{tried}", hint)
 
 
 def require_version(server: Server, package: Path) -> None:
@@ -156,16 +153,3 @@ def require_version(server: Server, package: Path) -> None:
     """
     if not re.search(rf"_(\d+%3a)?{re.escape(server.version)}(?!\d)", package.name):
         raise SourceError(f"{package.name} is refused: it is not {server.version}")
-
-
-def require_known(server: Server, archive: Path) -> None:
-    """Check that an archive is one of those that SHA256SUMS lists for a server.
-
-    Raises:
-        SourceError: it is another file.
-    """
-    with archive.open("rb") as file:
-        digest = hashlib.file_digest(file, "sha256").hexdigest()
-    known = (line.split() for line in SUMS.read_text().splitlines())
-    if not any(digest == each and path.startswith(f"{server.name}-{server.version}/") for each, path in known):
-        raise SourceError(f"{archive.name} is refused: its SHA-256, {digest}, is not that of a known file")

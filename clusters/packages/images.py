@@ -8,20 +8,17 @@ installed, which takes seconds and needs no root.
 from __future__ import annotations
 
 import hashlib
-import select
-import subprocess
 from pathlib import Path
 from typing import Final
 
 from kingslayer.clusters.cache import cache_folder, locked
+from kingslayer.clusters.packages.base_image import base_image, exists
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import partial_folder, progress
 from kingslayer.clusters.packages.sources import SourceError, run
 from kingslayer.errors import ClusterError
 
 FOLDER = Path(__file__).with_name("image")
-BASE: Final = (FOLDER / "Dockerfile").read_text().partition("FROM ")[2].split()[0]
-"""Debian's image, with the digest that the registry must serve."""
 PACKAGES: Final = Packages(
     "bookworm",
     (
@@ -29,8 +26,6 @@ PACKAGES: Final = Packages(
         "iptables", "libc-bin", "mount", "procps", "python3", "sed", "tar", "usr-is-merged", "util-linux",
     ),
 )  # fmt: skip
-PULL_SILENCE_S: Final = 10.0  # where packets to the registry are dropped, the engine itself waits much longer
-PULL_LIMIT_S: Final = 120.0
 HINT: Final = (
     "see that a registry or a Debian mirror answers and that the engine has 500 MB of room; "
     "or copy the image {} from another machine (docker save, docker load), or use --backend netns"
@@ -50,12 +45,12 @@ def ensure() -> None:
         ClusterError: neither a registry nor a Debian mirror answers, or the build failed.
     """
     tag = node_tag()
-    if _exists(tag):
+    if exists(tag):
         return
     folder = cache_folder() / "node-image"
     folder.mkdir(parents=True, exist_ok=True)
     with locked(folder / "lock"):
-        if not _exists(tag):
+        if not exists(tag):
             with progress("making the image of the nodes, once"), partial_folder(folder) as context:
                 try:
                     _build(tag, context)
@@ -63,13 +58,9 @@ def ensure() -> None:
                     raise ClusterError(f"the image of the nodes cannot be made: {error}", HINT.format(tag)) from error
 
 
-def _exists(name: str) -> bool:
-    return subprocess.run(["docker", "image", "inspect", name], capture_output=True).returncode == 0  # noqa: S603, S607
-
-
 def _build(tag: str, context: Path) -> None:
     """Build the image from Debian's, or else from packages."""
-    if _exists(BASE) or _pull():
+    if base_image():
         _docker_build(tag, FOLDER / "Dockerfile", context)
     else:
         build_unpacked(tag, PACKAGES, context)
@@ -91,20 +82,3 @@ def build_unpacked(tag: str, packages: Packages, context: Path) -> None:
 
 def _docker_build(tag: str, dockerfile: Path, context: Path) -> None:
     run(tag, ["docker", "build", "--quiet", "--tag", tag, "--file", str(dockerfile), str(context)], cwd=context)
-
-
-def _pull() -> bool:
-    """Pull Debian's image. Return False if no registry has it, within seconds where none answers."""
-    argv = ["docker", "pull", BASE]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:  # noqa: S603
-        try:
-            assert process.stdout is not None
-            answered, _, _ = select.select([process.stdout], [], [], PULL_SILENCE_S)
-            if answered:
-                process.communicate(timeout=PULL_LIMIT_S)
-                return process.returncode == 0
-        except subprocess.TimeoutExpired:
-            return False
-        finally:
-            process.kill()
-    return False

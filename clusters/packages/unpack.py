@@ -1,35 +1,60 @@
-"""Unpacks archives: Debian packages, wheels, and .tar.gz files."""
+"""Unpacks archives without tools of the host: Debian packages, wheels, .zip and .tar files."""
 
 from __future__ import annotations
 
+import io
+import lzma
 import os
+import shutil
 import tarfile
 import zipfile
 from pathlib import Path
+from typing import Final
 
-from kingslayer.clusters.packages.sources import SourceError, run
+from kingslayer.clusters.packages.sources import SourceError
+
+_AR_START: Final = b"!<arch>\n"
+_AR_HEADER_BYTES: Final = 60
 
 
 def unpack(archive: Path, files: Path) -> None:
-    """Unpack an archive into a folder, which may have files of other archives.
+    """Unpack an archive, or copy a folder, into a folder that may have files of other archives.
 
     Raises:
         SourceError: the archive is damaged.
     """
     try:
-        if archive.suffix == ".deb":
-            run(archive.name, ["dpkg-deb", "--extract", str(archive), str(files)], cwd=files)
+        if archive.is_dir():
+            shutil.copytree(archive, files, symlinks=True, dirs_exist_ok=True)
+        elif archive.suffix == ".deb":
+            _untar(_data_of(archive.read_bytes()), files, "tar_filter")  # packages have absolute links
             _turn_links(files)
-        elif archive.suffix == ".whl":
-            with zipfile.ZipFile(archive) as wheel:
-                for name in wheel.namelist():
-                    Path(wheel.extract(name, files)).chmod(0o755)  # wheels do not say which files are programs
+        elif archive.suffix in (".whl", ".zip"):
+            with zipfile.ZipFile(archive) as zipped:
+                for name in zipped.namelist():
+                    Path(zipped.extract(name, files)).chmod(0o755)  # they do not say which files are programs
         else:
-            with tarfile.open(archive) as release:
-                release.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
-                release.extractall(files)  # noqa: S202 (its hash was checked)
-    except (zipfile.BadZipFile, tarfile.TarError) as error:
+            _untar(archive.read_bytes(), files, "data_filter")
+    except (zipfile.BadZipFile, tarfile.TarError, lzma.LZMAError, EOFError, ValueError) as error:
         raise SourceError(f"{archive.name} cannot be unpacked: {error}") from error
+
+
+def _untar(data: bytes, files: Path, filter_name: str) -> None:
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        archive.extraction_filter = getattr(tarfile, filter_name, None)  # Debian 12's Python has none
+        archive.extractall(files)  # noqa: S202 (its hash or signature was checked)
+
+
+def _data_of(package: bytes) -> bytes:
+    """Return the member data.tar.* of a Debian package, which has the format of `ar`."""
+    at = len(_AR_START)
+    while package.startswith(_AR_START) and at < len(package):
+        start = at + _AR_HEADER_BYTES
+        size = int(package[at + 48 : at + 58])
+        if package.startswith(b"data.tar", at):
+            return package[start : start + size]
+        at = start + size + size % 2
+    raise ValueError("it is no Debian package")
 
 
 def _turn_links(files: Path) -> None:

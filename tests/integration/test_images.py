@@ -37,7 +37,7 @@ def identity(name: str) -> str:
 def ensure(folder: Path) -> tuple[str, float]:
     """In a process of its own: make sure of the image. Return its id, and the time that this took."""
     images.FOLDER = folder
-    images._pull = lambda: True
+    vars(images)["base_image"] = lambda: "scratch"
     started = time.monotonic()
     images.ensure()
     return identity(images.node_tag()), time.monotonic() - started
@@ -59,7 +59,7 @@ def test_a_mirror_that_does_not_answer_is_an_error_and_no_image(
     """The error names the mirror and says what to do. No image and no file is left."""
     (tmp_path / "sources.list").write_text("deb http://127.0.0.1:9/debian bookworm main\n")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr(images, "BASE", "kingslayer-base:never")
+    monkeypatch.setattr(images, "base_image", lambda: None)
     monkeypatch.setattr(images, "PACKAGES", Packages("bookworm", ["bash"], tmp_path))
     with pytest.raises(ClusterError, match=r"127\.0\.0\.1:9") as raised:
         images.ensure()

@@ -8,7 +8,7 @@ from typing import Final
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Source
+from kingslayer.clusters.packages.sources import Release, Source, go_machine
 from kingslayer.clusters.systems.shared.builds import Program
 
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {"1.8.7": [Packages("bullseye", ["consul"])]}
@@ -18,12 +18,18 @@ OLDEST: Final = "1.7"
 PROGRAM: Final = Program(("consul",), ("version",), "Consul v", r"\d+\.\d+\.\d+")
 
 
+def sources(version: str) -> list[Source]:
+    """Return where a version is looked for: HashiCorp's release, and then others who have it."""
+    name = f"https://releases.hashicorp.com/consul/{version}/consul_{version}"
+    return [Release(f"{name}_linux_{go_machine()}.zip", f"{name}_SHA256SUMS"), *SOURCES.get(version, ())]
+
+
 def install(version: str) -> Installed:
     """Return Consul on this host, after fetching it where it is missing.
 
     Raises:
         ClusterError: no source has it.
     """
-    files = ensure(Server("consul", version, SOURCES[version]))
-    program = find(files, "usr/bin/consul")
+    files = ensure(Server("consul", version, sources(version)))
+    program = find(files, "consul", "usr/bin/consul")
     return Installed((program,), (str(program),))

@@ -8,7 +8,7 @@ from typing import Final
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Source
+from kingslayer.clusters.packages.sources import Conda, Source
 from kingslayer.clusters.systems.shared.builds import Program
 
 _PACKAGES: Final = (
@@ -23,11 +23,18 @@ OLDEST: Final = "6.2"
 PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
 
 
+def sources(version: str) -> list[Source]:
+    """Return where a version is looked for. The makers of Redis publish source code, but no programs."""
+    return [*SOURCES.get(version, ()), Conda("redis-server", version)]
+
+
 def install(version: str) -> Installed:
     """Return the server on this host, after fetching it where it is missing. With --sentinel it is a Sentinel.
 
     Raises:
         ClusterError: no source has it.
     """
-    files = ensure(Server("redis", version, SOURCES[version]))
-    return Installed((files,), (str(find(files, "usr/bin/redis-server")),), {"LD_LIBRARY_PATH": libraries(files)})
+    files = ensure(Server("redis", version, sources(version)))
+    return Installed(
+        (files,), (str(find(files, "usr/bin/redis-server", "bin/redis-server")),), {"LD_LIBRARY_PATH": libraries(files)}
+    )

@@ -13,7 +13,7 @@ from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Source
+from kingslayer.clusters.packages.sources import Conda, Release, Source
 from kingslayer.clusters.systems.shared.builds import Program
 from kingslayer.errors import UsageError
 
@@ -38,7 +38,8 @@ _JAVA: Final = Server(
                 "openjdk-17-jre-headless", "zlib1g", "libstdc++6", "libgcc-s1", "libslf4j-java",
                 "libdropwizard-metrics-java", "libsnappy-java",
             ),
-        )
+        ),
+        Conda("openjdk", "17"),
     ],
 )  # fmt: skip
 _LIBRARIES: Final = ("slf4j-api", "slf4j-simple", "metrics-core", "snappy-java")
@@ -49,17 +50,24 @@ _JAR_FOLDERS: Final = ("lib", ".", "zookeeper-server/target")
 """Where the server's jar is in a distribution, in a folder of jars, and in a source tree after `mvn package`."""
 
 
+def sources(version: str) -> list[Source]:
+    """Return where a version is looked for: Apache's current releases, its slower archive, and then Debian."""
+    path = f"zookeeper/zookeeper-{version}/apache-zookeeper-{version}-bin.tar.gz"
+    urls = (f"https://downloads.apache.org/{path}", f"https://archive.apache.org/dist/{path}")
+    return [*(Release(url, f"{url}.sha512") for url in urls), *SOURCES.get(version, ())]
+
+
 def install(version: str) -> Installed:
     """Return a Java with ZooKeeper's jars on this host, after fetching them where they are missing.
 
     Raises:
         ClusterError: no source has them.
     """
-    java, files = ensure(_JAVA), ensure(Server("zookeeper", version, SOURCES[version]))
+    files = ensure(Server("zookeeper", version, sources(version)))
     if jar := _server_jar(files, "apache-zookeeper-*/lib"):
         return _with_java(files, _class_path(jar))
     jars = [find(files, f"usr/share/java/{name}.jar") for name in ("zookeeper", "zookeeper-jute")]
-    return _with_java(files, [*jars, *(find(java, f"usr/share/java/{name}.jar") for name in _LIBRARIES)])
+    return _with_java(files, [*jars, *(find(ensure(_JAVA), f"usr/share/java/{name}.jar") for name in _LIBRARIES)])
 
 
 class Jars(Program):

@@ -74,3 +74,40 @@ def test_what_a_cluster_needs_is_checked_first(tmp_path: Path) -> None:
     for path in (tmp_path / "missing", Path("relative")):
         with pytest.raises(ClusterError, match="does not exist on this host"):
             check_cluster(["n1"], [path])
+
+
+@pytest.mark.parametrize(
+    ("routes", "inside"),
+    [
+        ("10.0.0.0/8", "172.16.0.0/12"),
+        ("10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", "198.18.0.0/15"),
+        ("0.0.0.0/1 128.0.0.0/1", "10.128.0.0/9"),
+    ],
+)
+def test_the_routes_of_a_vpn_leave_a_subnet(routes: str, inside: str) -> None:
+    """A later range is taken if a VPN covers the earlier ones. A full tunnel counts as the default route."""
+    assert subnets.pick(map(IPv4Network, routes.split())).subnet_of(IPv4Network(inside))
+
+
+def test_without_a_free_subnet_there_is_an_error() -> None:
+    """The hint names the backend that needs none of this machine's."""
+    with pytest.raises(ClusterError, match="no subnet is free") as caught:
+        subnets.pick(IPv4Network(each) for group in subnets.RANGES for each in group)
+    assert "--backend netns" in caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("info", "host", "reason"),
+    [
+        ('{"KernelVersion":"6.8","SecurityOptions":["name=seccomp"]}', "unix:///run/docker.sock", ""),
+        ('{"KernelVersion":"6.8","SecurityOptions":["name=rootless"]}', "", "is rootless"),
+        ('{"host":{"security":{"rootless":true}}}', "", "is rootless"),
+        ('{"KernelVersion":"6.8","OperatingSystem":"Docker Desktop"}', "", "is Docker Desktop"),
+        ('{"KernelVersion":"6.1"}', "", "another machine"),
+        ('{"KernelVersion":"6.8"}', "ssh://build", "another machine"),
+    ],
+)
+def test_an_engine_whose_containers_cannot_be_reached_is_passed_over(info: str, host: str, reason: str) -> None:
+    """Clients connect to the nodes' own addresses, which such engines keep to themselves."""
+    found = engine.judge_engine(info, host, "6.8")
+    assert (found is not None and reason in found.reason and "netns" in found.remedy) if reason else found is None

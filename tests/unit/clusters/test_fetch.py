@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import io
 import os
 import subprocess
@@ -15,10 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.clusters.packages import fetch
-from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries, require_version
-from kingslayer.clusters.packages.sources import Source, SourceError
+from kingslayer.clusters.packages.sources import SUMS, Source, SourceError, Wheel
 from kingslayer.clusters.systems.consul import install as consul
 from kingslayer.clusters.systems.etcd import install as etcd
 from kingslayer.clusters.systems.nats import install as nats
@@ -37,15 +34,12 @@ def archive(program: str) -> bytes:
     return data.getvalue()
 
 
-GOOD, CHANGED = archive('#!/bin/sh\ntouch "$0.ran"\necho good\n'), archive("#!/bin/sh\necho changed\n")
+GOOD = archive('#!/bin/sh\ntouch "$0.ran"\necho good\n')
 
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """An empty cache, and a list of sums with one archive of the tool 1.2."""
-    sums = tmp_path / "sums"
-    sums.write_text(f"{hashlib.sha256(GOOD).hexdigest()}  tool-1.2/tool.tar\n")
-    monkeypatch.setattr(fetch, "SUMS", sums)
+    """An empty cache."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     return tmp_path / "cache" / "kingslayer"
 
@@ -85,27 +79,22 @@ def test_the_second_time_it_comes_from_the_cache() -> None:
     assert len(site.calls) == 1
 
 
-def test_only_a_known_archive_is_unpacked() -> None:
-    """A source that is away, and one that serves another file, are passed over."""
-    changed, good, spare = Site(CHANGED), Site(GOOD), Site(GOOD)
+def test_the_first_source_that_has_it_is_taken() -> None:
+    """A source that is away, and one that serves a damaged file, are passed over."""
+    changed, good, spare = Site(b"half"), Site(GOOD), Site(GOOD)
     files = ensure(tool(Away(), changed, good, spare))
     assert [path.name for path in (files / "bin").iterdir()] == ["tool"], "it was not run"
     assert subprocess.run([files / "bin/tool"], capture_output=True, text=True, check=True).stdout == "good\n"
     assert (len(changed.calls), len(good.calls), len(spare.calls)) == (1, 1, 0)
 
 
-def test_an_archive_of_another_version_is_refused() -> None:
-    """A hash belongs to one version: a source cannot serve an old server with known holes for a new one."""
-    with pytest.raises(ClusterError, match=r"tool\.tar is refused"):
-        ensure(tool(Site(GOOD), version="1.20"))
-
-
 def test_when_all_fail_the_error_says_what_was_tried_and_what_to_do(cache: Path) -> None:
     """The message lists every source with its reason, the hint names the folder for files of one's own."""
     with pytest.raises(ClusterError) as caught:
-        ensure(tool(Away(), Site(CHANGED)))
+        ensure(tool(Away(), Site(b"half")))
     assert "connection refused" in caught.value.message
-    assert hashlib.sha256(CHANGED).hexdigest() in caught.value.message
+    assert "tool.tar cannot be unpacked" in caught.value.message
+    assert "--binary" in caught.value.hint
     assert str(cache) in caught.value.hint
     assert [path.name for path in cache.glob("*/*")] == ["lock"]
 
@@ -151,7 +140,6 @@ class Counting:
         with open(sys.argv[1], "a") as count:
             count.write("fetched\\n")
         return [Path(sys.argv[2])]
-fetch.SUMS = Path(sys.argv[3])
 print(fetch.ensure(fetch.Server("tool", "1.2", [Counting()])))
 """
 
@@ -159,7 +147,7 @@ print(fetch.ensure(fetch.Server("tool", "1.2", [Counting()])))
 def test_processes_at_once_fetch_once_and_agree(tmp_path: Path) -> None:
     """Of several processes that want the same server one fetches it, and all get the whole of it."""
     (tmp_path / "tool.tar").write_bytes(GOOD)
-    argv = [sys.executable, "-c", PROCESS, *(str(tmp_path / name) for name in ("count", "tool.tar", "sums"))]
+    argv = [sys.executable, "-c", PROCESS, *(str(tmp_path / name) for name in ("count", "tool.tar"))]
     running = [subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) for _ in range(4)]
     paths = {process.communicate(timeout=60)[0].strip() for process in running}
     assert [process.returncode for process in running] == [0] * 4
@@ -177,17 +165,15 @@ def test_a_missing_file_is_named_with_the_way_out(tmp_path: Path) -> None:
     assert f"remove {tmp_path}" in caught.value.hint
 
 
-def test_every_release_and_wheel_has_a_known_hash(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a line in SHA256SUMS, they could not be installed."""
-    monkeypatch.undo()
-    known = {line.split()[1].partition("/")[0] for line in fetch.SUMS.read_text().splitlines()}
-    systems = {"consul": consul, "etcd": etcd, "nats-server": nats, "redis": redis, "zookeeper": zookeeper}
-    assert known == {
-        f"{name}-{version}"
-        for name, system in systems.items()
-        for version, sources in system.SOURCES.items()
-        if any(not isinstance(source, Packages) for source in sources)
-    }
+def test_a_wheel_comes_last_and_has_a_known_hash() -> None:
+    """Others than the makers build wheels. Without a line in SHA256SUMS, one could not be installed."""
+    for system in (consul, etcd, nats, redis, zookeeper):
+        for version in system.VERSIONS:
+            *others, last = system.sources(version)
+            assert others
+            assert not any(isinstance(source, Wheel) for source in others)
+            if isinstance(last, Wheel):
+                assert f"/{last.project.replace('-', '_')}-{last.release}-" in SUMS.read_text()
 
 
 @pytest.mark.parametrize(

@@ -6,11 +6,8 @@ import hashlib
 import shutil
 import socket
 import subprocess
-import threading
 import zipfile
 from collections.abc import Iterator
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -21,32 +18,6 @@ from kingslayer.clusters.packages.sources import Release, SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
 needs_apt = pytest.mark.skipif(shutil.which("apt-get") is None, reason="apt-get is not installed")
-
-
-class Quiet(SimpleHTTPRequestHandler):
-    def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the base class's name
-        """Do not log requests."""
-
-
-@pytest.fixture
-def site(tmp_path: Path) -> Iterator[str]:
-    """The URL of a web server with one file, as the makers of a server publish it."""
-    (tmp_path / "site").mkdir()
-    (tmp_path / "site/tool.tar.gz").write_bytes(b"content")
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=str(tmp_path / "site"))) as server:
-        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
-        thread.start()
-        yield f"http://127.0.0.1:{server.server_port}"
-        server.shutdown()
-        thread.join()
-
-
-def test_a_release_is_downloaded(site: str, tmp_path: Path) -> None:
-    """The archive keeps its name and content. One that is not there is a reason, not a traceback."""
-    [path] = Release(f"{site}/tool.tar.gz").fetch(tmp_path)
-    assert (path.name, path.read_bytes()) == ("tool.tar.gz", b"content")
-    with pytest.raises(SourceError, match="404"):
-        Release(f"{site}/other.tar.gz").fetch(tmp_path)
 
 
 @pytest.fixture
@@ -61,8 +32,9 @@ def test_a_release_that_does_not_answer_ends_in_bounded_time(
 ) -> None:
     """The time-out of the connection ends it."""
     monkeypatch.setattr(sources, "CONNECT_TIMEOUT_S", 0.1)
+    monkeypatch.delenv(sources.MIRROR)
     with pytest.raises(SourceError, match="timed out"):
-        Release(f"http://127.0.0.1:{silent_server}/tool.tar.gz").fetch(tmp_path)
+        Release(f"http://127.0.0.1:{silent_server}/tool.tar.gz", "").fetch(tmp_path)
 
 
 def from_mirror(tmp_path: Path, uri: str) -> Packages:
@@ -91,10 +63,17 @@ def test_a_mirror_that_does_not_answer_ends_in_bounded_time(
         from_mirror(tmp_path, f"http://127.0.0.1:{silent_server}/debian").fetch(tmp_path)
 
 
-def test_a_host_without_a_mirror_of_debian_says_so(tmp_path: Path) -> None:
-    """On another distribution the source is passed over, with the reason."""
-    with pytest.raises(SourceError, match="no mirror of Debian"):
+def test_a_host_without_a_mirror_and_without_docker_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The source is passed over, with the reason."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(SourceError, match="no mirror of Debian, and Docker"):
         Packages("stable", ["tool"], tmp_path).fetch(tmp_path)
+
+
+def test_wheels_need_no_pip_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An environment of uv has none."""
+    monkeypatch.setattr(sources, "find_spec", lambda name: None)
+    assert subprocess.check_output([*sources._pip(), "--version"], text=True).startswith("pip ")
 
 
 def package(folder: Path, name: str) -> tuple[Path, str]:

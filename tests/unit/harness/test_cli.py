@@ -78,7 +78,7 @@ ERRORS = [
     (("run", "nothing"), 2, "unknown system 'nothing'"),
     (("run", "no_module:Class"), 2, "cannot import the system"),
     (("run", "memory:9"), 2, "memory 9 is not a known version"),
-    (("run", "etcd:9.9.9"), 2, "9.9.9"),
+    (("run", "etcd:3.6.x"), 2, "3.6.x"),
     (("run", "memory", "--workload", "nothing"), 2, "unknown workload 'nothing'"),
     (("run", "memory", "--nemesis", "pause,nothing"), 2, "nothing"),
     (("run", "memory", "--backend", "nothing"), 2, "unknown backend 'nothing'"),

@@ -30,8 +30,9 @@ def test_it_is_a_system_and_its_default_is_the_newest() -> None:
 def test_an_unknown_version_names_the_known_ones() -> None:
     """The error names the unknown version, and its hint the known ones."""
     with pytest.raises(UsageError) as caught:
-        Etcd("9.9.9")
-    assert "9.9.9" in caught.value.message
+        Etcd("9.9")
+    assert "9.9" in caught.value.message
+    assert "--binary" in caught.value.hint
     assert all(version in caught.value.hint for version in Etcd.versions)
 
 

@@ -47,8 +47,8 @@ def test_it_is_a_system_and_its_default_is_the_newest() -> None:
 
 def test_wrong_versions_and_options_are_refused() -> None:
     """Unknown versions and options are refused before anything starts, and the hint names the known ones."""
-    with pytest.raises(UsageError, match=r"9\.9\.9"):
-        ZooKeeper("9.9.9")
+    with pytest.raises(UsageError, match=r"9\.9"):
+        ZooKeeper("9.9")
     with pytest.raises(UsageError, match="psychic") as caught:
         ZooKeeper("", {"reads": "psychic"})
     assert "quorum, sync, plain" in caught.value.hint
