@@ -132,8 +132,8 @@ def test_one_invoke_is_at_most_one_arrival(
 def test_a_lost_lease_leaves_the_task_alone(node: LocalNode, key: str) -> None:
     """If the reply with the lease is lost, the claim fails definitely. There is one more lease, and nothing else."""
 
-    async def leases() -> int:
-        return len((await ask(node, "/v3/lease/leases", {})).get("leases", []))
+    async def leases() -> set[str]:  # not their number: those of other tests expire meanwhile
+        return {lease["ID"] for lease in (await ask(node, "/v3/lease/leases", {})).get("leases", [])}
 
     async def main() -> None:
         proxy = Proxy(node.ip, CLIENT_PORT)
@@ -147,14 +147,14 @@ def test_a_lost_lease_leaves_the_task_alone(node: LocalNode, key: str) -> None:
             proxy.lose(replies=True)
             pending = asyncio.ensure_future(tasks.claim("w1", ODD, key))
             async with asyncio.timeout(10):
-                while await leases() == before:
+                while not await leases() - before:
                     await asyncio.sleep(0.01)
+            await proxy.cut()  # while replies are still lost: the one with the lease may be on its way
             proxy.lose()
-            await proxy.cut()
             with pytest.raises(Definite):
                 await asyncio.wait_for(pending, 10)
             assert await direct.status(key) == TaskStatus("submitted")
-            assert await leases() == before + 1
+            assert len(await leases() - before) == 1
             await tasks.close()
             await proxy.stop()
 
