@@ -1,1 +1,19 @@
-"""The benchmarks. docs/benchmarks.md shows their results."""
+"""The benchmarks. docs/benchmarks.md shows their results.
+
+Each module whose name has no leading underscore is one benchmark. It has:
+
+- `main`, which prints the figures. Without arguments it measures at full size.
+- `TINY`, the keywords with which a test calls `main`: so small that it takes about a second.
+- `REAL = True`, if it starts real clusters. Then its test is an integration test.
+- `BROWSER = True`, if it needs Chromium. Then `make browser` tests it.
+- `LONG = True`, if even the tiny size takes too long for CI.
+"""
+
+from __future__ import annotations
+
+import pkgutil
+
+
+def names() -> list[str]:
+    """Return the names of the benchmarks' modules."""
+    return [f"{__name__}.{found.name}" for found in pkgutil.iter_modules(__path__) if not found.name.startswith("_")]

@@ -1,19 +1,22 @@
-"""Run all benchmarks, one after the other: python -m benchmarks."""
+"""Run all benchmarks at full size, one after the other: python -m benchmarks."""
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
+import subprocess
+import sys
 
-import benchmarks
+from benchmarks import names
 
 
 def main() -> None:
-    """Run main() of each benchmark; each prints its own table."""
-    for found in pkgutil.iter_modules(benchmarks.__path__):
-        if found.name != "__main__":
-            print(f"\npython -m benchmarks.{found.name}", flush=True)
-            importlib.import_module(f"benchmarks.{found.name}").main()
+    """Give each a process of its own, because some change their process. One that fails does not stop the others."""
+    failed = []
+    for name in names():
+        print(f"\npython -m {name}", flush=True)
+        if subprocess.run([sys.executable, "-m", name], check=False).returncode:  # noqa: S603 - our own module
+            failed.append(name)
+    if failed:
+        sys.exit(f"these benchmarks failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":

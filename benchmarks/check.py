@@ -1,35 +1,45 @@
 """Measure how fast registers with distinct values are checked.
 
     python -m benchmarks.check [largest size, such as 1M]
+    python -m benchmarks.check 100k --peer 'COMMAND {}'
 
 Each history comes from simulated atomic registers, one for each key, so it is linearizable. The operations of the
 clients overlap, some have an unknown outcome (info), and some cas fail. A second form of it has one stale read.
 
 Measured is the check alone, on a loaded history: the median of 5, in seconds of processor time on one core, or in real
-time on several. A stale read is measured with its witness and without. Beside it stand figures of Porcupine for such
-histories on this kind of machine (T: more than 60 s, M: more than 8 GB).
+time on several. A stale read is measured with its witness and without.
+
+With --peer, `kingslayer check` and another checker's command are timed in turns as whole processes, with Python's start
+and the reading of the file. Both get the same files: these histories in Jepsen's EDN, or those of --files.
 """
 
 from __future__ import annotations
 
+import argparse
+import itertools
 import os
 import random
+import shlex
+import shutil
 import statistics
-import sys
+import tempfile
 import time
 import tracemalloc
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-from msgspec import UNSET
+from msgspec import UNSET, structs
 
+from benchmarks import _peer
 from kingslayer.checkers import MODELS, Linearizable
 from kingslayer.checkers.linearizability import registers
 from kingslayer.columns import ABSENT, NULL, Columns, Numbers
+from kingslayer.formats.export import write_edn
 from kingslayer.history import FAIL, INFO, NEVER, OK, History
 from kingslayer.op import Op
 from kingslayer.verdict import Verdict
@@ -219,35 +229,23 @@ def with_stale_read(history: History) -> History:
 # --- the tables ---------------------------------------------------------------------------------------------------
 
 SIZES: Final = {"1k": 1_000, "10k": 10_000, "100k": 100_000, "1M": 1_000_000, "10M": 10_000_000}
-PORCUPINE: Final = {
-    (1, 5, 0.0, "ok"): "0.002  0.04  33  M",
-    (1, 5, 0.0, "stale"): "0.010  0.56  T",
-    (1, 5, 0.01, "stale"): "0.036  T",
-    (1, 10, 0.0, "ok"): "0.015  5  M",
-    (1, 10, 0.0, "stale"): "0.15  T",
-    (1, 20, 0.0, "ok"): "39  T",
-    (1, 20, 0.0, "stale"): "T",
-    (1, 50, 0.0, "ok"): "T",
-    (1, 50, 0.0, "stale"): "T",
-    (100, 10, 0.0, "ok"): "0.001  0.01  1.6  3.0",
-    (100, 10, 0.0, "stale"): "0.001  0.3  0.16  6.4",
-    (100, 10, 0.01, "ok"): "0.002  0.01  0.14  6.7",
-    (100, 10, 0.01, "stale"): "0.002  0.02  0.2  T",
-}
+TINY: Final = {"largest": "1k", "rounds": 1}
+CLIENTS: Final = (5, 10, 20, 50)
 DECIDED: Final = "decided"
 _EXPECTED: Final = {"ok": "valid", "stale": "invalid", "stale, no witness": DECIDED}
 
 
-def measure(history: History, expected: str, clock: Callable[[], float]) -> tuple[float, float]:
+def measure(history: History, expected: str, clock: Callable[[], float], rounds: int) -> tuple[float, float]:
     """Return the median time of the check in seconds, and its peak memory without the history, in MB.
 
     Args:
         history: the history to check.
         expected: the status that the verdict must have; DECIDED measures the decision without a witness.
         clock: returns seconds.
+        rounds: how often to check.
     """
     seconds = []
-    for _ in range(ROUNDS):
+    for _ in range(rounds):
         start = clock()
         if expected == DECIDED:
             registers.decide(history, MODELS["cas-register"])
@@ -264,7 +262,7 @@ def measure(history: History, expected: str, clock: Callable[[], float]) -> tupl
     return statistics.median(seconds), peak_bytes / 1e6
 
 
-def table(keys: int, clients: Sequence[int], sizes: Sequence[str], clock: Callable[[], float]) -> None:
+def table(keys: int, clients: Sequence[int], sizes: Sequence[str], clock: Callable[[], float], rounds: int) -> None:
     """Print one line for each number of clients, share of unknown outcomes, and verdict.
 
     Args:
@@ -272,12 +270,9 @@ def table(keys: int, clients: Sequence[int], sizes: Sequence[str], clock: Callab
         clients: numbers of clients at each key.
         sizes: names of SIZES, one for each column.
         clock: returns seconds.
+        rounds: checks of each history.
     """
-    print(
-        f"{keys} key(s), seconds".ljust(34),
-        *(size.rjust(8) for size in sizes),
-        "      MB  Porcupine: 1k, 10k, 100k, 1M",
-    )
+    print(f"{keys} key(s), seconds".ljust(34), *(size.rjust(8) for size in sizes), "      MB")
     for count in clients:
         for info in (0.0, 0.01):
             cells: dict[str, list[str]] = {label: [] for label in _EXPECTED}
@@ -287,26 +282,68 @@ def table(keys: int, clients: Sequence[int], sizes: Sequence[str], clock: Callab
                 stale = with_stale_read(history)
                 for label in _EXPECTED:
                     case = history if label == "ok" else stale
-                    seconds, most[label] = measure(case, _EXPECTED[label], clock)
+                    seconds, most[label] = measure(case, _EXPECTED[label], clock, rounds)
                     cells[label].append(f"{seconds:.4f}".rjust(8))
             for label, row in cells.items():
                 name = f"c{count} {label}{' + 1 % info' if info else ''}".ljust(34)
-                print(name, *row, f"{most[label]:8.0f} ", PORCUPINE.get((keys, count, info, label), ""), flush=True)
+                print(name, *row, f"{most[label]:8.0f}", flush=True)
 
 
-def main() -> None:
-    """Print the tables, up to the size on the command line."""
-    sizes = list(SIZES)[: list(SIZES).index(sys.argv[1]) + 1] if sys.argv[1:] else list(SIZES)[:4]
+def up_to(largest: str) -> list[str]:
+    """Return the names of SIZES up to one."""
+    return list(SIZES)[: list(SIZES).index(largest) + 1]
+
+
+def main(largest: str = "1M", rounds: int = ROUNDS) -> None:
+    """Print the tables."""
+    sizes = up_to(largest)
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})
-    table(1, (5, 10, 20, 50), sizes[:4], time.process_time)
+    table(1, CLIENTS, sizes[:4], time.process_time, rounds)
     if "10M" in sizes:
-        table(1, (10,), ["10M"], time.process_time)
-    table(100, (10,), sizes[:4], time.process_time)
+        table(1, (10,), ["10M"], time.process_time, rounds)
+    table(100, (10,), sizes[:4], time.process_time, rounds)
     os.sched_setaffinity(0, cores)
     print(f"on {len(cores)} cores")
-    table(100, (10,), sizes[:4], time.perf_counter)
+    table(100, (10,), sizes[:4], time.perf_counter, rounds)
+
+
+def written(folder: Path, sizes: Sequence[str], clients: Sequence[int]) -> Iterator[Path]:
+    """Yield the histories of one key as files. Their values have no key, as in the histories of Knossos."""
+    for size, count, info in itertools.product(sizes, clients, (0.0, 0.01)):
+        history = generate(Shape(ops_a_key=SIZES[size], clients=count, info=info, observing=False), seed=1)
+        for label, case in (("ok", history), ("stale", with_stale_read(history))):
+            path = folder / f"{size}-c{count}-{label}{'-info' * bool(info)}.edn"
+            write_edn(History([structs.replace(op, key=None) for op in case.events]), path)
+            path.write_bytes(path.read_bytes().partition(b"\n")[2])  # other readers may not know comments
+            yield path
+
+
+def command_line(words: Sequence[str] | None = None) -> None:
+    """Measure what the command line asks for."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.check")
+    parser.add_argument("largest", nargs="?", choices=SIZES, default="1M")
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    beside = parser.add_argument_group("side by side")
+    beside.add_argument("--peer", metavar="COMMAND", help="another checker; {} stands for the file")
+    beside.add_argument("--files", nargs="+", type=Path, metavar="FILE", help="in place of the generated histories")
+    beside.add_argument("--clients", nargs="+", type=int, default=CLIENTS, help="of the generated histories")
+    beside.add_argument("--check", default="--model cas-register", metavar="OPTIONS", help="of kingslayer check")
+    beside.add_argument("--limit", type=float, default=60, metavar="SECONDS", help="for each call")
+    given = parser.parse_args(words)
+    if min(given.rounds, given.limit, *given.clients) <= 0:
+        parser.error("--rounds, --clients and --limit must be greater than 0")
+    if given.peer is None and not given.files:
+        main(given.largest, given.rounds)
+        return
+    if not any(map(shutil.which, shlex.split(given.peer or "")[:1])):
+        parser.error("--peer must begin with a program that exists")
+    if missing := [file for file in given.files or () if not file.is_file()]:
+        parser.error(f"{missing[0]} is no file")
+    with tempfile.TemporaryDirectory() as folder:
+        files = given.files or written(Path(folder), up_to(given.largest), given.clients)
+        _peer.compare(given.peer, files, shlex.split(given.check), given.rounds, given.limit)
 
 
 if __name__ == "__main__":
-    main()
+    command_line()

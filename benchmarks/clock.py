@@ -9,11 +9,11 @@ in a Python server, in processor time. The figures are medians, with minimum and
 from __future__ import annotations
 
 import asyncio
-import multiprocessing
 import secrets
 import statistics
 import time
 from collections.abc import Awaitable, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +21,8 @@ from kingslayer.clusters.backends.netns import NetnsBackend
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.protocols import Node
 
+REAL: Final = True
+TINY: Final = {"nodes": 1, "rounds": 2}
 ROUNDS: Final = 30
 READS: Final = 200_000
 HOUR_NS: Final = 3600 * 10**9
@@ -40,10 +42,10 @@ async def timed_ms(action: Awaitable[object]) -> float:
     return (time.perf_counter() - start) * 1e3
 
 
-async def changes(nodes: Sequence[Node]) -> dict[str, list[float]]:
+async def changes(nodes: Sequence[Node], rounds: int) -> dict[str, list[float]]:
     """Skew and heal the clocks of the nodes in turn; return the times of each step, in ms."""
     took: dict[str, list[float]] = {"first": [], "change": [], "reading": [], "heal": []}
-    for turn in range(ROUNDS):
+    for turn in range(rounds):
         node = nodes[turn % len(nodes)]
         took["first"].append(await timed_ms(node.clock.skew([(1000, HOUR_NS, 0)], ["realtime"])))
         took["change"].append(await timed_ms(node.clock.skew([(1000, -HOUR_NS, 0)], ["realtime"])))
@@ -52,50 +54,49 @@ async def changes(nodes: Sequence[Node]) -> dict[str, list[float]]:
     return took
 
 
-async def read_ns(node: Node) -> float:
+async def read_ns(node: Node, rounds: int) -> float:
     """Return the median cost of a clock read in the server from now on, in ns."""
     await asyncio.sleep(0.2)
     known = len((await node.read("server.log")).split())
-    while len(told := (await node.read("server.log")).split()) < known + ROUNDS // 2:
+    while len(told := (await node.read("server.log")).split()) < known + rounds // 2:
         await asyncio.sleep(0.05)
     return statistics.median(float(word) for word in told[known:])
 
 
-async def reads(node: Node) -> tuple[float, float]:
+async def reads(node: Node, rounds: int) -> tuple[float, float]:
     """Return the cost of a clock read in ns, with the right time and with a wrong one."""
     await node.wipe()
     await node.start(["python3", "-c", SERVER])
-    right = await read_ns(node)
+    right = await read_ns(node, rounds)
     await node.clock.skew([(1000, HOUR_NS, 0.1)], ["realtime"])
-    return right, await read_ns(node)
+    return right, await read_ns(node, rounds)
 
 
-async def measure(paths: Sequence[Path]) -> None:
+async def measure(paths: Sequence[Path], count: int, rounds: int) -> None:
     """Print all figures."""
     backend = NetnsBackend(secrets.token_hex(4))
     try:
-        nodes = await backend.up([f"n{number}" for number in range(1, 6)], paths, ["clock"])
+        nodes = await backend.up([f"n{number}" for number in range(1, count + 1)], paths, ["clock"])
         await Etcd().boot(nodes)
-        for name, took in (await changes(nodes)).items():
+        for name, took in (await changes(nodes, rounds)).items():
             print(f"  {name}: {statistics.median(took):.1f} ms ({min(took):.1f}-{max(took):.1f})", flush=True)
-        right, skewed = await reads(nodes[0])
+        right, skewed = await reads(nodes[0], rounds)
         print(f"  a clock read: {right:.0f} ns, skewed {skewed:.0f} ns", flush=True)
     finally:
         await backend.down()
 
 
-def enter(paths: Sequence[Path]) -> None:
-    """Measure in a network namespace of this process."""
+def installed() -> Sequence[Path]:
+    """Fetch etcd, and return its paths."""
+    return asyncio.run(Etcd().install())
+
+
+def main(nodes: int = 5, rounds: int = ROUNDS) -> None:
+    """Print the figures. Entering the namespace cuts this process off from the network."""
+    with ProcessPoolExecutor(1) as pool:  # a download starts threads, and a process with threads cannot enter
+        paths = pool.submit(installed).result()
     NetnsBackend("0").enter()
-    asyncio.run(measure(paths))
-
-
-def main() -> None:
-    """Measure in a separate process, because entering the namespace cuts a process off from the network."""
-    paths = asyncio.run(Etcd().install())
-    child = multiprocessing.get_context("spawn").Process(target=enter, args=(paths,))
-    child.start()
-    child.join()
+    asyncio.run(measure(paths, nodes, rounds))
 
 
 if __name__ == "__main__":

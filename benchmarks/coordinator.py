@@ -10,22 +10,22 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import json
 import signal
-import subprocess
 import sys
 import tempfile
 import time
 from collections import defaultdict
 from pathlib import Path
 
-from benchmarks.run import KEYS, Silent, rate, show
+from benchmarks.run import KEYS, SECONDS, Silent, in_own_process, rate, show
 from kingslayer.config import RunConfig
 from kingslayer.generator import Generator, calls
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.session import Session
 from kingslayer.op import Call
 
+REAL = True
+TINY = {"rounds": 1, "nodes": 3, "seconds": 0.3}
 SYSTEMS = ("coordinator", "etcd")
 ROUNDS = 5
 UNITS = {"from nothing to healthy": "s", "new leader after a kill": "s", "writes": "ops/s"}
@@ -50,7 +50,7 @@ async def leaders(cluster: Cluster, without: str = "") -> set[str]:
     return found
 
 
-async def measure(session: Session, nodes: int) -> dict[str, float]:
+async def measure(session: Session, nodes: int, seconds: float) -> dict[str, float]:
     """Return the figures of one cluster."""
     cluster = Cluster(session.backend, session.system, [f"n{number}" for number in range(1, nodes + 1)])
     begin = time.monotonic()
@@ -59,8 +59,10 @@ async def measure(session: Session, nodes: int) -> dict[str, float]:
         await cluster.boot()
         healthy = time.monotonic() - begin
         with tempfile.TemporaryDirectory() as folder:
-            written = await rate(cluster, Path(folder), writes())
-        (leader,) = await leaders(cluster)
+            written = await rate(cluster, Path(folder), writes(), seconds)
+        while len(leading := await leaders(cluster)) != 1:  # the load may have caused an election
+            await asyncio.sleep(0.01)
+        (leader,) = leading
         await cluster.nodes[leader].signal(signal.SIGKILL)
         begin = time.monotonic()
         while not await leaders(cluster, without=leader):
@@ -70,21 +72,18 @@ async def measure(session: Session, nodes: int) -> dict[str, float]:
         await cluster.down()
 
 
-def measure_one(system: str) -> None:
-    """Measure one cluster, and print its figures as JSON."""
-    config = RunConfig(system=system, backend="netns", seed=1)
-    session = Session.open(config, Silent())
-    print(json.dumps(asyncio.run(measure(session, config.nodes))))
+def measure_one(system: str, nodes: int, seconds: float) -> dict[str, float]:
+    """Return the figures of one new cluster."""
+    session = Session.open(RunConfig(system=system, backend="netns", nodes=nodes, seed=1), Silent())
+    return asyncio.run(measure(session, nodes, seconds))
 
 
-def main(rounds: int = ROUNDS) -> None:
-    """Measure both systems in turn. The backend netns changes the process, so each cluster has a process of its own."""
+def main(rounds: int = ROUNDS, nodes: int = 5, seconds: float = SECONDS) -> None:
+    """Measure both systems in turn."""
     found: dict[str, dict[str, list[float]]] = {system: defaultdict(list) for system in SYSTEMS}
     for _ in range(rounds):
         for system in SYSTEMS:
-            command = [sys.executable, "-m", "benchmarks.coordinator", system]
-            output = subprocess.run(command, check=True, capture_output=True, text=True).stdout  # noqa: S603
-            for name, value in json.loads(output).items():
+            for name, value in in_own_process(measure_one, system, nodes, seconds).items():
                 found[system][name].append(value)
     for system in SYSTEMS:
         print(system)
@@ -93,5 +92,4 @@ def main(rounds: int = ROUNDS) -> None:
 
 
 if __name__ == "__main__":
-    argument = sys.argv[1] if len(sys.argv) > 1 else str(ROUNDS)
-    measure_one(argument) if argument in SYSTEMS else main(int(argument))
+    main(*map(int, sys.argv[1:2]))

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from kingslayer.checkers import of_every_run
@@ -22,6 +22,7 @@ from kingslayer.history import History
 from kingslayer.lines import without_collections
 from kingslayer.workloads import WORKLOADS
 
+TINY = {"workloads": ["set"], "time_limit_s": 12, "loads": {"light": ("--rate", "20")}}
 REPEATS = 5
 EVENTS = 100_000
 SECONDS = 25
@@ -29,10 +30,10 @@ LOADS = {"steady": ("--rate", "2500", "--concurrency", "50"), "dense": ("--rate"
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))
 
 
-def record(workload: str, load: Sequence[str], store: Path) -> Path:
+def record(workload: str, load: Sequence[str], store: Path, time_limit_s: float) -> Path:
     """Run a workload under load; return its history's path."""
     argv = [COMMAND, "run", "memory", "--workload", workload, *load, "--seed", "1"]
-    rest = ["--time-limit", str(SECONDS), "--nemesis", "partition,pause", "--store", str(store), "--json"]
+    rest = ["--time-limit", str(time_limit_s), "--nemesis", "partition,pause", "--store", str(store), "--json"]
     subprocess.run([*argv, *rest], check=True, capture_output=True)  # noqa: S603 - our own command
     return RunFolder((store / "latest").resolve()).path / "history.jsonl"
 
@@ -60,16 +61,18 @@ def seconds(workload: str, path: Path) -> tuple[float, float, int]:
     return statistics.median(loads), statistics.median(checks), count
 
 
-def main() -> None:
+def main(
+    workloads: Sequence[str] = (), time_limit_s: float = SECONDS, loads: Mapping[str, Sequence[str]] = LOADS
+) -> None:
     """Print a table."""
     print(f"  {'workload':12} {'load':8} {'events':>8} {'load':>8} {'check':>8} {f'check of {EVENTS:,}':>18}")
-    for workload in sys.argv[1:] or WORKLOADS:
-        for name, load in LOADS.items():
+    for workload in workloads or WORKLOADS:
+        for name, load in loads.items():
             with tempfile.TemporaryDirectory() as folder:
-                load_s, check_s, events = seconds(workload, cut(record(workload, load, Path(folder))))
+                load_s, check_s, events = seconds(workload, cut(record(workload, load, Path(folder), time_limit_s)))
             scaled = check_s * EVENTS / events
             print(f"  {workload:12} {name:8} {events:8,} {load_s:6.2f} s {check_s:6.2f} s {scaled:16.2f} s", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    main(sys.argv[1:])

@@ -1,14 +1,16 @@
 """Run each test of the real examples with 20 seeds: python -m benchmarks.examples [FOLDER [OPTION OF PYTEST …]].
 
-A test of a wrong variant passes if its anomaly is found. Install the requirements.txt of each folder first. This module
-is also the plugin of pytest that repeats the tests and counts. Each repetition draws a new seed.
+A test of a wrong variant passes if its anomaly is found. This module is also the plugin of pytest that repeats the
+tests and counts. Each repetition draws a new seed.
 """
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -16,12 +18,19 @@ import pytest
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("sqlite_claim", "postgres_claim", "procrastinate_jobs", "patroni")
 SEEDS = 20
+REAL = True
+TINY = {"folder": "sqlite_claim", "options": ["-k", "test_wrong", "--repetitions=1"]}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add --repetitions."""
+    parser.addoption("--repetitions", type=int, default=SEEDS, help="runs of each test")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Repeat each test."""
     metafunc.fixturenames.append("repetition")
-    metafunc.parametrize("repetition", range(SEEDS))
+    metafunc.parametrize("repetition", range(metafunc.config.option.repetitions))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -34,12 +43,24 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"{passed[test]} of {runs}  {test}")
 
 
-def main() -> None:
-    """Run one session of pytest for each folder."""
-    for folder in sys.argv[1:2] or FOLDERS:
-        argv = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "benchmarks.examples", f"examples/{folder}"]
-        subprocess.run([*argv, *sys.argv[2:]], cwd=ROOT, check=False)  # noqa: S603 - our own command
+def main(folder: str = "", options: Sequence[str] = ()) -> None:
+    """Run one session of pytest for a folder, or for each. A test that fails is a result; any other trouble is not."""
+    for each in [folder] if folder else FOLDERS:
+        argv = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "--tb=short",
+            "-p",
+            "benchmarks.examples",
+            ROOT / "examples" / each,
+        ]
+        environment = os.environ | {"PYTHONPATH": str(ROOT)}
+        done = subprocess.run([*argv, *options], env=environment, check=False)  # noqa: S603 - our own command
+        if done.returncode != pytest.ExitCode.TESTS_FAILED:
+            done.check_returncode()
 
 
 if __name__ == "__main__":
-    main()
+    main("".join(sys.argv[1:2]), sys.argv[2:])

@@ -36,6 +36,7 @@ from kingslayer.checkers.models import COMPARING_CAS_REGISTER, ModelOp
 from kingslayer.checkers.models.register import FAILED_CAS
 from kingslayer.history import NEVER_COMPLETES
 
+TINY = {"sizes": [1_000], "histories": 1}
 _CLIENTS = (5, 10, 20, 50)
 _HISTORIES = 5
 _LARGE = 1_000_000
@@ -144,10 +145,10 @@ def generate(shape: Shape, seed: int = 1) -> Operations:
     return _Register(shape, seed).record()
 
 
-def measure(shape: Shape) -> tuple[str, float, float]:
+def measure(shape: Shape, histories: int) -> tuple[str, float, float]:
     """Return the verdicts, and the median processor time of the check and of the witness, in seconds."""
     checks, witnesses, found = [], [], set()
-    for seed in range(1 if shape.operations >= _LARGE else _HISTORIES):
+    for seed in range(1 if shape.operations >= _LARGE else histories):
         ops = generate(shape, seed)
         start = time.process_time()
         (outcome,) = decide(COMPARING_CAS_REGISTER, ops, _budget())
@@ -178,20 +179,21 @@ def joined(keys: Sequence[Operations]) -> Operations:
     )
 
 
-def measure_keys(operations: int, clients: int, info: float, *, stale: bool) -> tuple[str, float]:
+def measure_keys(operations: int, clients: int, info: float, histories: int, *, stale: bool) -> tuple[str, float]:
     """Check a history with many keys; return the verdict and the median real time in seconds.
 
     Args:
         operations: on all keys together.
         clients: at each key.
         info: share of the operations with an unknown outcome.
+        histories: how often to check.
         stale: whether the last key has a stale read.
     """
     shape = Shape(operations=operations // _KEYS, clients=clients, info=info, cas=True)
     keys = [generate(shape, seed) for seed in range(_KEYS - 1)]
     ops = joined([*keys, generate(replace(shape, stale=stale), _KEYS)])
     seconds, found = [], set()
-    for _ in range(_HISTORIES):
+    for _ in range(histories):
         start = time.perf_counter()
         outcomes = decide(COMPARING_CAS_REGISTER, ops, _budget())
         seconds.append(time.perf_counter() - start)
@@ -204,10 +206,9 @@ def clients_of(operations: int) -> tuple[int, ...]:
     return _CLIENTS[:2] if operations >= _LARGE else _CLIENTS
 
 
-def main() -> None:
+def main(sizes: Sequence[int] = (), histories: int = _HISTORIES) -> None:
     """Print a table: a row for each kind of history, a column for each number of clients."""
-    sizes = [int(text.replace(",", "")) for text in sys.argv[1:]] or [1_000, 10_000, 100_000]
-    for operations in sizes:
+    for operations in sizes or (1_000, 10_000, 100_000):
         print(
             f"\n{operations:,} operations, one key, {_VALUES} values".ljust(48),
             *(f"c = {c}".rjust(25) for c in clients_of(operations)),
@@ -219,14 +220,14 @@ def main() -> None:
                     cells = []
                     for clients in clients_of(operations):
                         shape = Shape(operations=operations, clients=clients, info=info, cas=cas, stale=stale)
-                        status, seconds, witness = measure(shape)
+                        status, seconds, witness = measure(shape, histories)
                         cells.append(f"{status} {seconds:.4f}{f' + {witness:.4f}' * stale}".rjust(25))
                     print(name.ljust(47), *cells, flush=True)
         for clients, info, stale in itertools.product(_CLIENTS_A_KEY, (0.0, 0.01), (False, True)):
             name = f"{_KEYS} keys, c = {clients} each, cas, {info:.0%} info" + (", stale read" if stale else "")
-            status, seconds = measure_keys(operations, clients, info, stale=stale)
+            status, seconds = measure_keys(operations, clients, info, histories, stale=stale)
             print(name.ljust(47), f"{status} {seconds:.4f}", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    main([int(text.replace(",", "")) for text in sys.argv[1:]])

@@ -20,6 +20,8 @@ from plotly.subplots import make_subplots
 
 from kingslayer.clusters.agent.processes import descendants, parents
 
+REAL = True
+TINY = {"minutes": 0.03, "nodes": 1}
 MINUTES = 2.0
 SAMPLES = 240
 RATE = 500
@@ -38,7 +40,10 @@ class Sample(NamedTuple):
 def servers(run: int) -> Iterator[tuple[str, int, Path]]:
     """Yield the name, the pid and the data folder of each node of a run."""
     for pid in descendants(run, parents()):
-        words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        try:
+            words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        except OSError:  # it has ended
+            continue
         data = [word.partition("=")[2] for word in words if word.startswith("--data=")]
         if data:
             yield Path(data[0]).parent.name, pid, Path(data[0])
@@ -66,9 +71,9 @@ def draw(found: dict[str, list[Sample]]) -> None:
     figure.write_html(PLOT, include_plotlyjs=True)
 
 
-def main(minutes: float = MINUTES) -> None:
+def main(minutes: float = MINUTES, nodes: int = 5) -> None:
     """Run the cluster, and print the range of both figures in each tenth of the run."""
-    words = ["coordinator", "--backend", "netns", "--nemesis", "none", "--rate", str(RATE)]
+    words = ["coordinator", "--backend", "netns", "--nemesis", "none", "--nodes", str(nodes), "--rate", str(RATE)]
     argv = [Path(sys.executable).with_name("kingslayer"), "run", *words, "--time-limit", str(60 * minutes)]
     found: dict[str, list[Sample]] = defaultdict(list)
     begin_s = time.monotonic()
@@ -79,9 +84,12 @@ def main(minutes: float = MINUTES) -> None:
                     found[name].append(sample(begin_s, pid, data))
                 except OSError:  # it has ended, or has just removed a file
                     continue
-            time.sleep(60 * minutes / SAMPLES)
+            time.sleep(max(0.2, 60 * minutes / SAMPLES))
         assert run.stdout
         print(run.stdout.read().strip().splitlines()[0])
+    assert run.returncode != 1, "the run found an anomaly"
+    assert found, "no server was found"
+    minutes = (time.monotonic() - begin_s) / 60  # with the start and the end of the run
     for tenth in range(10):
         now = [each for samples in found.values() for each in samples if int(10 * each.minute / minutes) == tenth]
         if not now:

@@ -6,11 +6,17 @@ import os
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.run import run
 from kingslayer.harness.plugin.log import Log
+
+REAL = True
+TINY = {"seconds": 0.5, "loads": [(1, 0)]}
+LOADS = ((1, 0), (100, 0), (400, 10))
+"""Messages that each node keeps circling, and the latency in ms."""
 
 
 class _Meter(Log):
@@ -23,14 +29,20 @@ class _Meter(Log):
         self.marks[text.split()[0]] = (time.perf_counter(), time.process_time(), sum(os.times()[2:4]))
 
 
-def main() -> None:
+def main(seconds: float = 4, loads: Sequence[tuple[int, int]] = LOADS) -> None:
     """Print the figures, for five nodes in C."""
     with tempfile.TemporaryDirectory() as folder:
         node, source = f"{folder}/node", Path(__file__).with_name("maelstrom_node.c")
         subprocess.run(["cc", "-O2", "-o", node, source], check=True)  # noqa: S603, S607
-        for circling, latency in ((1, 0), (100, 0), (400, 10)):
+        for circling, latency in loads:
             options = Options(
-                bin=node, args=(str(circling),), workload="echo", node_count=5, time_limit=4, latency=latency, seed=0
+                bin=node,
+                args=(str(circling),),
+                workload="echo",
+                node_count=5,
+                time_limit=seconds,
+                latency=latency,
+                seed=0,
             )
             count = run(options, Path(folder), meter := _Meter()).statistics.messages
             wall_s, own_s, nodes_s = map(float.__sub__, meter.marks["checking"], meter.marks["starting"])

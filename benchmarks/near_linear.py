@@ -191,7 +191,10 @@ def measure(model: str, events: list[Op], expected: str) -> tuple[float, str]:
     return statistics.median(times), verdict.engine
 
 
-def main(size: int) -> None:
+TINY = {"size": 300}
+
+
+def main(size: int = 1_000_000) -> None:
     """Print one line for each model."""
     print(f"{size} operations, seconds: valid / valid with 1 % info / with an anomaly")
     for model, bench in BENCHES.items():
@@ -203,4 +206,4 @@ def main(size: int) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000)
+    main(*map(int, sys.argv[1:2]))

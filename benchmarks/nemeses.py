@@ -1,6 +1,6 @@
 """Inject every kind of fault on real servers, and print whether it was verified and how long it took.
 
-    python -m benchmarks.nemeses [--nodes 5] [SYSTEM:BACKEND …]
+    python -m benchmarks.nemeses [--nodes 5] [--faults pause,kill] [SYSTEM:BACKEND …]
 
 Inject ends when the nodes have made the change. Verify ends when the effect was measured. Heal ends when it was
 measured that the effect is gone and the servers run again. The figures are medians of ROUNDS faults of each kind. They
@@ -33,6 +33,8 @@ from kingslayer.nemesis.targets import aim
 
 T = TypeVar("T")
 
+REAL: Final = True
+TINY: Final = {"words": ["etcd:netns", "--nodes", "3", "--faults", "pause", "--rounds", "1"]}
 ON: Final = tuple(f"{system}:{backend}" for system in ("etcd", "redis", "zookeeper") for backend in ("docker", "netns"))
 ROUNDS: Final = 3
 PLANS: Final = 400
@@ -55,13 +57,13 @@ def variant(params: Mapping[str, Any]) -> str:
     return " ".join(words) or str(params.get("target", ""))
 
 
-def plans(each: Family, nodes: Sequence[str]) -> dict[str, list[dict[str, Any]]]:
-    """Plan faults with many seeds; return up to ROUNDS of them for each kind."""
+def plans(each: Family, nodes: Sequence[str], rounds: int) -> dict[str, list[dict[str, Any]]]:
+    """Plan faults with many seeds; return up to `rounds` of them for each kind."""
     found: dict[str, list[dict[str, Any]]] = {}
     for seed in range(PLANS):
         params = each.plan(Random(seed), nodes)  # noqa: S311
         of_kind = found.setdefault(variant(params), [])
-        if len(of_kind) < ROUNDS:
+        if len(of_kind) < rounds:
             of_kind.append(params)
     return dict(sorted(found.items()))
 
@@ -118,17 +120,18 @@ async def keep_writing(cluster: Cluster) -> None:
             await asyncio.sleep(WRITE_S)
 
 
-async def measure(session: Session, config: RunConfig) -> None:
+async def measure(session: Session, config: RunConfig, faults: str, rounds: int) -> None:
     """Print one JSON line for every kind of fault that is possible on this system and backend."""
     possible = [name for name, each in FAMILIES.items() if not each.why_impossible(session.backend, session.system)]
     possible = [name for name in possible if name != "upgrade"]  # the session has only one version
+    possible = [name for name in possible if not faults or name in faults.split(",")]
     async with session.cluster(config, asyncio.Event(), parts_for(possible)) as cluster:
         await cluster.boot()
         await cluster.start_clients(CLIENT_PROCESSES, config)
         writing = asyncio.create_task(keep_writing(cluster))
         try:
             for each in map(family, possible):
-                for kind, of_kind in plans(each, config.node_names()).items():
+                for kind, of_kind in plans(each, config.node_names(), rounds).items():
                     found = await row(cluster, each, of_kind)
                     print(json.dumps({"fault": each.name, "kind": kind} | found), flush=True)
         finally:
@@ -137,17 +140,17 @@ async def measure(session: Session, config: RunConfig) -> None:
             await cluster.end_clients()
 
 
-def measure_in_this_process(where: str, nodes: int) -> None:
+def measure_in_this_process(where: str, nodes: int, faults: str, rounds: int) -> None:
     """Measure one system and backend. The backend netns changes the process, so it can measure no other one."""
     system, _, backend = where.partition(":")
     config = RunConfig(system=system, backend=backend, nodes=nodes)
     session = Session.open(config, Silent())
-    asyncio.run(measure(session, session.fill(config)))
+    asyncio.run(measure(session, session.fill(config), faults, rounds))
 
 
-def rows(where: str, nodes: int) -> Iterator[dict[str, Any]]:
+def rows(where: str, words: Sequence[str]) -> Iterator[dict[str, Any]]:
     """Measure one system and backend in a process of its own; yield the rows as they come."""
-    argv = [sys.executable, "-m", "benchmarks.nemeses", "--only", where, "--nodes", str(nodes)]
+    argv = [sys.executable, "-m", "benchmarks.nemeses", "--only", where, *words]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as child:  # noqa: S603
         assert child.stdout is not None
         yield from map(json.loads, child.stdout)
@@ -169,16 +172,18 @@ def main(words: Sequence[str] = ()) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.nemeses")
     parser.add_argument("where", nargs="*", metavar="SYSTEM:BACKEND", default=list(ON))
     parser.add_argument("--nodes", type=int, default=5)
+    parser.add_argument("--faults", default="", help="only these families")
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--only", help=argparse.SUPPRESS)
     given = parser.parse_args(list(words))
     if given.only:
-        measure_in_this_process(given.only, given.nodes)
+        measure_in_this_process(given.only, given.nodes, given.faults, given.rounds)
         return
     print("| fault | kind | system | backend | verified | inject, ms | verify, ms | heal, ms |")
     print("|---|---|---|---|---|---|---|---|", flush=True)
     failed = False
     for where in given.where:
-        for found in rows(where, given.nodes):
+        for found in rows(where, words):
             failed = failed or "wrong" in found
             print(show(where, found), flush=True)
     if failed:

@@ -11,6 +11,8 @@ from urllib.request import urlopen
 
 from tests.pages import stage
 
+BROWSER = True
+TINY = {"operations": 2_000, "runs": 100}
 OPERATIONS = 1_000_000
 RUNS = 100_000
 ZOOM = """(key) => new Promise((done) => {
@@ -30,16 +32,16 @@ def get(url: str) -> tuple[float, str]:
     return time.perf_counter() - start, text
 
 
-def long_run(store: Path) -> None:
+def long_run(store: Path, operations: int) -> None:
     """Open a long run for the first time, and zoom in and out."""
-    folder = stage.long_run(store, OPERATIONS)
+    folder = stage.long_run(store, operations)
     print(f"exported file: {(folder.path / 'report.html').stat().st_size / 1e6:.2f} MB")
     with stage.serving(store) as server, stage.chromium() as browser:
         page = browser.new_page(viewport={"width": 1400, "height": 1200})
         page.goto(server.url)
         start = time.perf_counter()
         page.goto(server.of(folder))
-        for what, text in (("usable, with the excerpt", "operations"), ("all operations", f"{OPERATIONS:,}")):
+        for what, text in (("usable, with the excerpt", "operations"), ("all operations", f"{operations:,}")):
             page.wait_for_selector(f"#shown:has-text('{text}')", timeout=300_000)
             print(f"{what}: after {time.perf_counter() - start:.1f} s")
         page.click("nav >> text=Timeline")
@@ -49,24 +51,24 @@ def long_run(store: Path) -> None:
         print(f"memory of the server: at most {int(peak_kb) * 1024 / 1e6:.0f} MB")
 
 
-def many_runs(store: Path) -> None:
+def many_runs(store: Path, runs: int) -> None:
     """Let the server build its index, and ask for each list."""
-    stage.many(store, RUNS, 50)
+    stage.many(store, runs, 50)
     with stage.serving(store) as server:
         start = time.perf_counter()
         print(f"first page without an index: {get(server.url)[0]:.1f} s")
         while "not read yet" in get(server.url)[1]:
             time.sleep(1)
-        print(f"index of {RUNS:,} runs: after {time.perf_counter() - start:.0f} s")
-        for path in ("/", "/?verdict=error", "/?anomaly=full", "/?skip=90000", "/tests", "/campaign"):
+        print(f"index of {runs:,} runs: after {time.perf_counter() - start:.0f} s")
+        for path in ("/", "/?verdict=error", "/?anomaly=full", f"/?skip={runs * 9 // 10}", "/tests", "/campaign"):
             print(f"{path}: {median(get(server.url + path)[0] for _ in range(5)) * 1e3:.0f} ms")
 
 
-def main() -> None:
+def main(operations: int = OPERATIONS, runs: int = RUNS) -> None:
     """Print the figures."""
-    for measure in (long_run, many_runs):
+    for measure, size in ((long_run, operations), (many_runs, runs)):
         with tempfile.TemporaryDirectory() as store:
-            measure(Path(store))
+            measure(Path(store), size)
 
 
 if __name__ == "__main__":

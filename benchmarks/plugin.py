@@ -16,6 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
+TINY = {"rounds": 1}
 ROUNDS = 20
 IMPORT = re.compile(r"import time:\s+\d+ \|\s+(\d+) \|\s+kingslayer\.harness\.plugin$", re.MULTILINE)
 
@@ -38,16 +39,16 @@ def import_ms() -> float:
     return int(found[1]) / 1e3
 
 
-def main() -> None:
+def main(rounds: int = ROUNDS) -> None:
     """Measure and print."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "test_nothing.py").write_text("def test_nothing(): ...\n")
-        runs = [(run_ms(folder), run_ms(folder, "-p", "no:kingslayer")) for _ in range(ROUNDS)]
+        runs = [(run_ms(folder), run_ms(folder, "-p", "no:kingslayer")) for _ in range(rounds)]
     with_ms, without_ms = (statistics.median(each) for each in zip(*runs, strict=True))
     difference_ms = statistics.median(one - other for one, other in runs)
     print(f"pytest with the plugin {with_ms:.0f} ms, without {without_ms:.0f} ms: it costs {difference_ms:.1f} ms")
-    print(f"its import takes {statistics.median(import_ms() for _ in range(5)):.1f} ms")
+    print(f"its import takes {statistics.median(import_ms() for _ in range(rounds)):.1f} ms")
 
 
 if __name__ == "__main__":

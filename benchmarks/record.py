@@ -3,7 +3,7 @@
     python -m benchmarks.record
 
 The workload register runs on the system `noop`, with all parts of a real run: the generator, a timeout for each
-operation, and the history on disk. The process uses one core. The target is 100,000 operations a second.
+operation, and the history on disk. The process uses one core.
 """
 
 from __future__ import annotations
@@ -26,13 +26,14 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.protocols import Client
 from kingslayer.workloads.register import RegisterWorkload
 
+TINY = {"rounds": 1, "limit_s": 0.1}
 CLIENTS = 20
 NODES = 5
 SECONDS = 2.0
 ROUNDS = 5
 
 
-async def rate(path: Path, seed: int) -> tuple[float, float]:
+async def rate(path: Path, seed: int, limit_s: float) -> tuple[float, float]:
     """Run the workload once; return the completed operations and the recorded events, a second."""
     workload = RegisterWorkload({})
     cluster = Cluster(MemoryBackend("benchmark"), Noop(), [f"n{number}" for number in range(1, NODES + 1)])
@@ -46,7 +47,7 @@ async def rate(path: Path, seed: int) -> tuple[float, float]:
     drive = Drive(recorder, cluster.names, client, None, CLIENTS, 1.0)
     random = Random(seed)  # noqa: S311 - reproducible
     start = time.perf_counter()
-    await drive.run(time_limit(SECONDS, workload.generator()), random, asyncio.Event())
+    await drive.run(time_limit(limit_s, workload.generator()), random, asyncio.Event())
     seconds = time.perf_counter() - start
     await drive.close()
     recorder.close()
@@ -54,15 +55,15 @@ async def rate(path: Path, seed: int) -> tuple[float, float]:
     return (events - recorder.clients["invoke"]) / seconds, events / seconds
 
 
-def main() -> None:
-    """Print the medians of ROUNDS runs."""
+def main(rounds: int = ROUNDS, limit_s: float = SECONDS) -> None:
+    """Print the medians of several runs."""
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})
     results = []
     with tempfile.TemporaryDirectory() as folder:
-        for number in range(ROUNDS):
+        for number in range(rounds):
             gc.collect()
-            results.append(asyncio.run(rate(Path(folder) / f"{number}.jsonl", number)))
+            results.append(asyncio.run(rate(Path(folder) / f"{number}.jsonl", number, limit_s)))
     os.sched_setaffinity(0, cores)
     for what, values in zip(("operations", "events"), zip(*results, strict=True), strict=True):
         low, mid, high = min(values), statistics.median(values), max(values)

@@ -10,14 +10,16 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import multiprocessing
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from random import Random
+from typing import Any
 
 from kingslayer.config import RunConfig
 from kingslayer.generator import Generator, calls, mix, time_limit
@@ -28,6 +30,8 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.op import Call
 from kingslayer.workloads.register import RegisterClient
 
+REAL = True
+TINY = {"backends": ["netns"], "nodes": 1, "rounds": 1, "seconds": 0.3}
 CLIENTS = 50
 SECONDS = 5.0
 ROUNDS = 5
@@ -59,8 +63,8 @@ def half_puts() -> Generator:
     )
 
 
-async def rate(cluster: Cluster, folder: Path, operations: Generator) -> float:
-    """Send operations for SECONDS; return how many a second succeeded."""
+async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: float) -> float:
+    """Send operations for some seconds; return how many a second succeeded."""
     recorder = Recorder(folder / f"{time.monotonic_ns()}.jsonl")
 
     def client(node: str) -> RegisterClient:
@@ -68,17 +72,17 @@ async def rate(cluster: Cluster, folder: Path, operations: Generator) -> float:
 
     drive = Drive(recorder, cluster.names, client, None, CLIENTS, 1.0)
     start = time.monotonic()
-    await drive.run(time_limit(SECONDS, operations), Random(1), asyncio.Event())  # noqa: S311 - reproducible
-    seconds = time.monotonic() - start
+    await drive.run(time_limit(seconds, operations), Random(1), asyncio.Event())  # noqa: S311 - reproducible
+    took_s = time.monotonic() - start
     await drive.close()
     recorder.close()
-    return recorder.clients["ok"] / seconds
+    return recorder.clients["ok"] / took_s
 
 
-async def measure(session: Session, config: RunConfig, folder: Path) -> None:
+async def measure(session: Session, config: RunConfig, folder: Path, rounds: int, seconds: float) -> None:
     """Print the figures of one backend."""
     ups, boots, downs, rates = [], [], [], []
-    for _ in range(ROUNDS):
+    for _ in range(rounds):
         start = time.monotonic()
         cluster = Cluster(session.backend, session.system, [f"n{number}" for number in range(1, config.nodes + 1)])
         await cluster.up(session.paths)
@@ -87,11 +91,11 @@ async def measure(session: Session, config: RunConfig, folder: Path) -> None:
         start = time.monotonic()
         await cluster.boot()
         boots.append(time.monotonic() - start)
-        rates.append(await rate(cluster, folder, half_puts()))
+        rates.append(await rate(cluster, folder, half_puts(), seconds))
         start = time.monotonic()
         await cluster.down()
         downs.append(time.monotonic() - start)
-    show("five etcd nodes from nothing to healthy", ups, "s")
+    show(f"{config.nodes} etcd nodes from nothing to healthy", ups, "s")
     show("a further run on standing machines", boots, "s")
     show("teardown", downs, "s")
     show(f"recorded operations at {CLIENTS} clients", rates, "ops/s")
@@ -103,20 +107,26 @@ def show(what: str, values: Sequence[float], unit: str) -> None:
     print(f"  {what:42} {mid:8,.2f} {unit:5} (min {low:,.2f}, max {high:,.2f}, n {len(values)})")
 
 
-def measure_backend(backend: str) -> None:
-    """Measure one backend. The backend netns changes the process, so each backend has a process of its own."""
-    config = RunConfig(system="etcd", backend=backend, seed=1)
+def measure_backend(backend: str, nodes: int, rounds: int, seconds: float) -> None:
+    """Print the figures of one backend."""
+    config = RunConfig(system="etcd", backend=backend, nodes=nodes, seed=1)
     session = Session.open(config, Silent())
     print(session.backend.describe())
     with tempfile.TemporaryDirectory() as folder:
-        asyncio.run(measure(session, config, Path(folder)))
+        asyncio.run(measure(session, config, Path(folder), rounds, seconds))
 
 
-def main() -> None:
-    """Measure docker and netns."""
-    for backend in ("docker", "netns"):
-        subprocess.run([sys.executable, "-m", "benchmarks.run", backend], check=True)  # noqa: S603 - our own module
+def in_own_process(function: Callable[..., Any], *args: Any) -> Any:
+    """Call a function in a new process, and return its result. The backend netns changes the process that uses it."""
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(function, *args).result()
+
+
+def main(backends: Sequence[str] = (), nodes: int = 5, rounds: int = ROUNDS, seconds: float = SECONDS) -> None:
+    """Measure these backends, or else docker and netns."""
+    for backend in backends or ("docker", "netns"):
+        in_own_process(measure_backend, backend, nodes, rounds, seconds)
 
 
 if __name__ == "__main__":
-    measure_backend(sys.argv[1]) if len(sys.argv) > 1 else main()
+    main(sys.argv[1:])

@@ -12,7 +12,9 @@ from subprocess import run
 
 from kingslayer.harness.batch.children import COMMAND
 
+TINY = {"processes": 1, "seeds": 1, "load": "--time-limit 2 --interval 0.5 --rate 50"}
 SEEDS = 8
+LOAD = "--time-limit 30 --rate 200"
 
 
 def simulate(words: str, hash_seed: int = 0) -> tuple[float, str]:
@@ -24,22 +26,22 @@ def simulate(words: str, hash_seed: int = 0) -> tuple[float, str]:
         return time.perf_counter() - start, hashlib.sha256(Path(store, "latest/history.jsonl").read_bytes()).hexdigest()
 
 
-def search_s() -> float:
+def search_s(seeds: int, load: str) -> float:
     """Return the seconds for each seed of a search on one core. It starts Python once, and writes no report."""
-    words = f"run coordinator --backend memory --nodes 5 --time-limit 30 --rate 200 --seed 0 --seeds {2 * SEEDS}"
+    words = f"run coordinator --backend memory --nodes 5 {load} --seed 0 --seeds {seeds}"
     core = str(min(os.sched_getaffinity(0)))
     start = time.perf_counter()
     run(["taskset", "--cpu-list", core, *COMMAND, *words.split()], capture_output=True, check=True)  # noqa: S603, S607
-    return (time.perf_counter() - start) / (2 * SEEDS)
+    return (time.perf_counter() - start) / seeds
 
 
-def main(processes: int = 100) -> None:
+def main(processes: int = 100, seeds: int = SEEDS, load: str = LOAD) -> None:
     """Print the figures."""
     for nodes in (1, 5):  # one node shows the cost without Raft's messages
-        words = f"--nodes {nodes} --time-limit 30 --rate 200 --nemesis {'common' if nodes > 1 else 'none'}"
-        times_s = sorted(simulate(f"{words} --seed {seed}")[0] for seed in range(SEEDS))
+        words = f"--nodes {nodes} {load} --nemesis {'common' if nodes > 1 else 'none'}"
+        times_s = sorted(simulate(f"{words} --seed {seed}")[0] for seed in range(seeds))
         print(f"{words}: {', '.join(f'{each:.1f}' for each in times_s)} s")
-    print(f"the same with --seeds, on one core: {search_s():.1f} s for each seed")
+    print(f"the same with --seeds, on one core: {search_s(2 * seeds, load):.1f} s for each seed")
     words = "--nodes 3 --nemesis all --time-limit 10 --interval 1 --rate 50 --seed 4"
     digests = {simulate(words, number)[1] for number in range(processes)}
     print(f"different histories of one seed in {processes} processes with different PYTHONHASHSEED: {len(digests)}")

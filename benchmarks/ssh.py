@@ -8,37 +8,40 @@ The hosts are containers with an SSH server, as in the tests. The two backends t
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from benchmarks.run import show
 from tests.integration.ssh_hosts import ssh_hosts
 
+REAL = True
+TINY = {"rounds": 1, "nodes": 1}
 ROUNDS = 5
-NAMES = ("lab1", "lab2", "lab3", "lab4", "lab5")
 
 
 def healthy_s(home: str, *where: str) -> float:
-    """Return after how many seconds the clients of a run began, by its own clock."""
-    words = ["run", "etcd", "--nemesis", "none", "--time-limit", "1", "--store", home, *where]
+    """Return after how many seconds the command says that its clients begin."""
+    words = ["run", "etcd", "--nemesis", "none", "--time-limit", "1", "--rate", "100", "--store", home, *where]
+    argv = [Path(sys.executable).with_name("kingslayer"), *words]
     cache = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
-    done = subprocess.run(  # noqa: S603
-        [Path(sys.executable).with_name("kingslayer"), *words],
-        check=True, capture_output=True, text=True, env={**os.environ, "HOME": home, "XDG_CACHE_HOME": cache},
-    )  # fmt: skip
-    found = re.search(r"([0-9.]+) s  running", done.stderr)
-    assert found, done.stderr
-    return float(found[1])
+    environment = os.environ | {"HOME": home, "XDG_CACHE_HOME": cache}
+    start = time.perf_counter()
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=environment) as run:  # noqa: S603
+        said = [(line, time.perf_counter() - start) for line in run.stderr]
+    found = [seconds for line, seconds in said if line.startswith("running ")]
+    assert found, "".join(line for line, _ in said)
+    return found[0]
 
 
-def main() -> None:
+def main(rounds: int = ROUNDS, nodes: int = 5) -> None:
     """Measure both backends. The first round also copies the server to the hosts, and is shown alone."""
-    with tempfile.TemporaryDirectory() as home, ssh_hosts(NAMES, Path(home)):
-        backends = {"ssh": ("--hosts", ",".join(NAMES)), "docker": ("--backend", "docker")}
-        found = [{name: healthy_s(home, *where) for name, where in backends.items()} for _ in range(1 + ROUNDS)]
+    names = [f"lab{number}" for number in range(1, nodes + 1)]
+    with tempfile.TemporaryDirectory() as home, ssh_hosts(names, Path(home)):
+        backends = {"ssh": ("--hosts", ",".join(names)), "docker": ("--backend", "docker", "--nodes", str(nodes))}
+        found = [{name: healthy_s(home, *where) for name, where in backends.items()} for _ in range(1 + rounds)]
     for name in backends:
         show(f"{name}, first run", [found[0][name]], "s")
         show(f"{name}, later runs", [each[name] for each in found[1:]], "s")

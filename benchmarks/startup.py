@@ -11,6 +11,7 @@ import sys
 import time
 from pathlib import Path
 
+TINY = {"rounds": 1}
 ROUNDS = 15
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))
 
@@ -22,9 +23,9 @@ def seconds() -> float:
     return time.perf_counter() - start
 
 
-def main() -> None:
+def main(rounds: int = ROUNDS) -> None:
     """Print the median."""
-    times = [seconds() for _ in range(ROUNDS)]
+    times = [seconds() for _ in range(rounds)]
     print(f"  kingslayer --help: {statistics.median(times):.3f} s (min {min(times):.3f}, max {max(times):.3f})")
 
 

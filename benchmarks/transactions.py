@@ -19,6 +19,7 @@ from kingslayer.checkers.transactions.keyspace import Keyspace
 from kingslayer.history import History
 from kingslayer.op import Op
 
+TINY = {"count": 200}
 TRANSACTIONS = 100_000
 PROCESSES = 20
 KEYS = 1000
@@ -77,9 +78,8 @@ def keyspace_history(count: int) -> History:
     return History(events)
 
 
-def main() -> None:
+def main(count: int = TRANSACTIONS) -> None:
     """Check one history of each model."""
-    count = int(sys.argv[1]) if len(sys.argv) > 1 and sys.argv[1].isdecimal() else TRANSACTIONS
     for checker, make in (
         (ListAppend(), lambda: history(count, "append")),
         (RwRegister(), lambda: history(count, "w")),
@@ -97,4 +97,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    main(*map(int, sys.argv[1:2]))

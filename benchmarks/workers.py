@@ -9,21 +9,26 @@ from pathlib import Path
 from kingslayer.harness.batch.night.run import run_night
 from tests.integration.dask_fleet import fleet
 
+REAL = LONG = True
+TINY = {"runs": 1, "time_limit_s": 4}
 NIGHT = """[[runs]]
 systems = ["coordinator"]
 workloads = ["register"]
 backend = "netns"
-seeds = 6
+seeds = {runs}
 nodes = 3
-time_limit = 30
+time_limit = {time_limit_s}
+interval = {interval_s}
 rate = 50
 """
 
 
-def seconds(workers: int) -> float:
+def seconds(workers: int, runs: int, time_limit_s: float) -> float:
     """Return how long the night takes. All containers share this machine, so its runs are light."""
     with fleet(workers) as running, tempfile.TemporaryDirectory() as folder:
-        (file := Path(folder, "night.toml")).write_text(NIGHT)
+        (file := Path(folder, "night.toml")).write_text(
+            NIGHT.format(runs=runs, time_limit_s=time_limit_s, interval_s=time_limit_s / 5)
+        )
         start_s = time.monotonic()
         results = run_night(
             file,
@@ -31,14 +36,14 @@ def seconds(workers: int) -> float:
             lambda line: print(f"{time.monotonic() - start_s:4.0f} s  {line}"),
             scheduler=running.address,
         )
-        assert results.verdicts == {"valid": 6}, results
+        assert results.verdicts == {"valid": runs}, results
         return time.monotonic() - start_s
 
 
-def main() -> None:
+def main(runs: int = 6, time_limit_s: float = 30) -> None:
     """Print the figures."""
-    three, one = seconds(3), seconds(1)
-    print(f"six runs of 30 s: one worker {one:.0f} s, three workers {three:.0f} s, ratio {three / one:.2f}")
+    three, one = (seconds(workers, runs, time_limit_s) for workers in (3, 1))
+    print(f"{runs} runs: {one:.0f} s on one worker, {three:.0f} s on three: {one / three:.1f} times as fast")
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ from kingslayer.reports.html import render
 from kingslayer.verdict import Summary
 from tests.pages import stage
 from tests.pages.stage import Server
+from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 from tests.unit.reports.test_report_html import EVIL, evil_run
 
 Runs = dict[str, RunFolder]
@@ -237,3 +238,9 @@ def test_a_long_run_is_whole_in_the_server_only(count: int, page: Page, server: 
     expect(page.locator("#running")).to_have_text("process 14 n5, key k6: write 1234")
     page.locator("canvas").first.press("+")
     page.wait_for_url(re.compile("from=0.617"))
+
+
+@pytest.mark.parametrize("name", benchmarks_with("BROWSER"))
+def test_a_benchmark_prints_figures(name: str, tmp_path: Path) -> None:
+    """It runs to its end at a tiny size."""
+    assert_prints_figures(name, tmp_path)
