@@ -19,16 +19,21 @@ from msgspec import UNSET
 from kingslayer import checkers
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
+from kingslayer.checkers.transactions.levels import STRONGEST, Edge, level
 from kingslayer.config import MAELSTROM, RunRecord
 from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
+from kingslayer.formats.folders import history_in
 from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
 from kingslayer.harness.run.judge import judge, ok_needed
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.history import OK, History, HistoryWarning
+from kingslayer.limits import SHOWN_CHARS_MAX, cut
 from kingslayer.op import GIVES, Op
 from kingslayer.protocols import Checker
+from kingslayer.quoting import command_line
+from kingslayer.text_files import STANDARD_INPUT
 from kingslayer.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
@@ -63,17 +68,17 @@ def check(
         UsageError: there is no such path, model or format, or choices were given for the folder of a run.
         HistoryError: the history is corrupt or empty.
     """
-    if not path.exists():
+    if not path.exists() and path != STANDARD_INPUT:
         raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
     limits = _limits(model, time_limit_s, consistency)
     if model:
         _known(model, **limits)  # report a wrong name before reading a long file
+    path = _history_or_run(path)
     folder = RunFolder(path) if path.is_dir() else None
     start = time.perf_counter()
     if folder and choices != detect.NO_CHOICES:
         raise UsageError(f"{path}: the options for files do not apply to a run", "remove them")
-    if choices.initial is not UNSET:
-        choices = replace(choices, model=model)
+    choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
     if model in checkers.TRANSACTIONS and not folder:
         choices = replace(choices, keyed=choices.keyed or False, nil_is_a_value=True)
     source = load_run(path, warn) if folder else load(path, warn, form, choices)
@@ -105,6 +110,19 @@ def check(
     return summary, source.history
 
 
+def _history_or_run(path: Path) -> Path:
+    """Return the history file in a folder of Jepsen's store; for any other path, the path itself."""
+    found = history_in(path) if path.is_dir() and not (path / HISTORY).exists() else None
+    return path if found is None else found.parent if found.name == HISTORY else found
+
+
+def _needs_real_time(model: str, consistency: str) -> bool:
+    """Return whether a check depends on which operations overlap."""
+    if model in ("bank", "long-fork"):
+        return False
+    return model not in ("list-append", "rw-register") or Edge.REALTIME in level(consistency or STRONGEST).order
+
+
 def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[str, Any]:
     """Return the arguments of a model's checker."""
     if consistency and model not in checkers.TRANSACTIONS:
@@ -123,7 +141,8 @@ def _with_hint(summary: Summary, history: History, model: str) -> Summary:
     values = {msgspec.json.encode(_seen(history.events[row])).decode() for row in rows}
     if len(values) == 1 and all(each.kind == "value never written" for each, _ in alone):
         (value,) = values
-        hint = f"{value} was read but never written; if it was the initial value of every key, add --initial '{value}'"
+        option = command_line(["--initial", value if len(value) <= SHOWN_CHARS_MAX else "JSON"])
+        hint = f"{cut(value)} was read but never written; if it was the initial value of every key, add {option}"
     elif any(history.events[row].f in GIVES for row in rows) or model in ("register", "cas-register"):
         return summary
     else:
@@ -188,7 +207,14 @@ def together(found: Mapping[str, Summary]) -> Summary:
     )
 
 
-def export(path: Path, to: str, output: Path | None, form: str, warn: Callable[[str], None]) -> Path:
+def export(
+    path: Path,
+    to: str,
+    output: Path | None,
+    form: str,
+    warn: Callable[[str], None],
+    choices: detect.Choices = detect.NO_CHOICES,
+) -> Path:
     """Write a history in another format, and return the path of the new file.
 
     Args:
@@ -197,6 +223,7 @@ def export(path: Path, to: str, output: Path | None, form: str, warn: Callable[[
         output: the new file; None: beside the history, with the ending of the new format.
         form: name of the history file's format.
         warn: receives defects of the history.
+        choices: how to interpret the file.
 
     Raises:
         UsageError: there is no such path or format, or the new file would be the old one.
@@ -205,11 +232,17 @@ def export(path: Path, to: str, output: Path | None, form: str, warn: Callable[[
     """
     from kingslayer.formats import export as formats
 
+    if path == STANDARD_INPUT and output is None:
+        raise UsageError("the export of standard input has no name", "name the new file with --output")
+    path = _history_or_run(path)
     history = path / HISTORY if path.is_dir() else path
-    target = output or history.with_suffix(formats.ending(to))
+    unpacked = history.with_suffix("") if history.suffix in (".gz", ".bz2", ".xz") else history
+    target = output or unpacked.with_suffix(formats.ending(to))
+    if not output and unpacked != history and target.exists():
+        raise UsageError(f"{target}: this may be the history itself", "choose another file with --output")
     if target.exists() and history.exists() and target.samefile(history):
         raise UsageError(f"{target}: this would overwrite the history itself", "choose another file with --output")
-    source = load_run(path, warn) if path.is_dir() else load(history, warn, form)
+    source = load_run(path, warn) if path.is_dir() else load(history, warn, form, choices)
     formats.export(source, to, target)
     return target
 
@@ -282,11 +315,13 @@ def load(path: Path, warn: Callable[[str], None], form: str, choices: detect.Cho
         choices: how to interpret the file.
 
     Raises:
-        UsageError: there is no such format, or the path is that of a pipe or a device.
+        UsageError: there is no such format, or the path is that of a device.
         HistoryError: the file is corrupt or empty.
     """
-    if path.exists() and not path.is_file():
-        raise UsageError(f"{path}: not a regular file", "save the history in a file first")
+    if path.is_char_device() or path.is_block_device():
+        raise UsageError(
+            f"{path}: not a regular file", "save the history in a file first, or give - for standard input"
+        )
     with _warnings_to(warn):
         return detect.load(path, form, choices)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -12,15 +11,24 @@ import click
 
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
+from kingslayer.quoting import command_line
 from kingslayer.terminal import say
 
 FORM = click.option(
     "--format",
+    "-f",
     "form",
     default="auto",
     show_default=True,
     metavar="NAME",
-    help="Format of the file: jsonl, json-lines, jepsen-edn, jepsen-log, porcupine-log, porcupine-kv or elle-json.",
+    help="Its format: jsonl, json-lines, csv, jepsen-edn, jepsen-log, porcupine-log, porcupine-kv or elle-json.",
+)
+RENAME = click.option(
+    "--rename",
+    "renames",
+    multiple=True,
+    metavar="OLD=NEW",
+    help="Rename a member, a type or an operation of the file, such as data=value,get=read. OLD= ignores a member.",
 )
 
 
@@ -39,6 +47,7 @@ FORM = click.option(
     help="Which isolation transactions must have, such as serializable. By default strict-serializable.",
 )
 @FORM
+@RENAME
 @click.option(
     "--time-limit",
     metavar="SECONDS",
@@ -73,6 +82,7 @@ def check(
     model: str,
     consistency: str,
     form: str,
+    renames: tuple[str, ...],
     time_limit: float | None,
     report: Path | None,
     as_json: bool,
@@ -80,16 +90,19 @@ def check(
 ) -> int:
     """Check recorded histories.
 
-    PATH is the folder of a run, or a history file of kingslayer, Jepsen, Knossos, Porcupine or elle-cli.
+    PATH is the folder of a run, a folder of Jepsen's store, or a history file: of kingslayer, Jepsen, Knossos,
+    Porcupine or elle-cli, JSON lines, or CSV. - is standard input.
     """
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # starting numpy's unused threads takes a tenth of a short check
     from kingslayer.formats.detect import Choices
+    from kingslayer.formats.names import Renames
     from kingslayer.harness.check import check, together, write_report
 
     if report and len(paths) > 1:
         raise UsageError("--report is for a single history", "check each history with a command of its own")
     if report and report.exists() and paths[0].exists() and report.samefile(paths[0]):
         raise UsageError(f"{report}: the report would overwrite the history", "choose another file with --report")
+    choices["renames"] = Renames.parse(renames)
     found = {}
     for path in dict.fromkeys(paths):
         summary, history = check(path, model, time_limit, output.warn, form, Choices(**choices), consistency)
@@ -103,7 +116,7 @@ def check(
         output.json_result(summary)
     if report:
         try:
-            write_report(paths[0], report, history, summary, shlex.join(["kingslayer", *sys.argv[1:]]))
+            write_report(paths[0], report, history, summary, command_line(["kingslayer", *sys.argv[1:]]))
         except HarnessError as error:  # the verdict stands
             output.warn(f"no report: {error}")
         else:
@@ -122,14 +135,17 @@ def check(
     help="The new file. By default beside the history.",
 )
 @FORM
-def export(path: Path, to: str, target: Path | None, form: str) -> None:
+@RENAME
+def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[str, ...]) -> None:
     """Convert a history for other tools, and print the new file's path.
 
     PATH is the folder of a run, or a history file.
     """
+    from kingslayer.formats.detect import Choices
+    from kingslayer.formats.names import Renames
     from kingslayer.harness.check import export
 
-    say(export(path, to, target, form, output.warn))
+    say(export(path, to, target, form, output.warn, Choices(renames=Renames.parse(renames))))
 
 
 @click.command("report")

@@ -119,6 +119,10 @@ class Lines(LazyEvents):
         self._data = data
         self._starts = starts
 
+    def longest(self) -> int:
+        """Return the length of the longest line in bytes."""
+        return int(np.diff(self._starts).max(initial=0))
+
     def decode(self, at: int) -> Op:
         """Return the event of one line."""
         return _DECODER.decode(self._data[self._starts[at] : self._starts[at + 1]])

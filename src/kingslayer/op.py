@@ -68,7 +68,10 @@ EXCEPTION = "exception"
 GIVES = ("write", "add", "append", "put", "enqueue", "push", "submit")
 """Operations that give a value to the system. If one succeeds, its client has learned nothing about the data."""
 
-_OF_CLIENTS = (*GIVES, "read", "get", "cas", "txn", "dequeue", "pop", "drain", "acquire", "release", "generate")
+ANSWERS = ("read", "get", "dequeue", "pop", "drain", "generate", "poll")
+"""Operations whose value is their answer."""
+
+OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GROWTH, STALL, LOG, EXCEPTION}
 
 
@@ -82,7 +85,7 @@ def is_no_client(process: str, f: str) -> bool:
     """
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
-        return f not in _OF_CLIENTS
+        return f not in OF_CLIENTS
     return (kind == RUN and f in (FINAL, END)) or (kind in _OF_NODES and f == kind)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import dataclass, replace
 from importlib import import_module
 from pathlib import Path
@@ -12,13 +11,17 @@ from typing import Any, Final
 import numpy as np
 from msgspec import UNSET
 
+from kingslayer.columns import NULL, OK
 from kingslayer.errors import HistoryError, UsageError
+from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.reading import Imported, Reading, interpret
-from kingslayer.formats.records import HINT, Records, named_client
-from kingslayer.formats.text import Text, unreadable
+from kingslayer.formats.records import HINT
+from kingslayer.formats.text import Text
 from kingslayer.history import History, NotInOrder
-from kingslayer.lines import is_event, without_collections
+from kingslayer.limits import DEPTH_MAX
+from kingslayer.lines import Lines, is_event, without_collections
 from kingslayer.op import GIVES, is_no_client
+from kingslayer.text_files import name_of
 
 AUTO: Final = "auto"
 OWN: Final = "jsonl"
@@ -30,13 +33,19 @@ _READERS: Final = {
     "porcupine-kv": ("porcupine_kv", "read_kv"),
     "elle-json": ("jepsen_maps", "read_elle"),
     JSON_LINES: ("jepsen_maps", "read_json_lines"),
+    "csv": ("table", "read_table"),
 }  # module and function, imported only for files of other tools
 FORMATS: Final = (AUTO, OWN, *_READERS)
 """The values of --format."""
 
-_HEAD_BYTES: Final = 1 << 16
+_OF_ELLE_CLI: Final = {"edn": "jepsen-edn", "json": AUTO}
+_WITHOUT_LINES: Final = ("jepsen-edn", "elle-json")
+_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # +1 and -1
+_NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[{]}"))
+_SURELY_A_HEADER: Final = 3  # names of members in one line
 _JSON_OBJECT: Final = re.compile(r"\{\s*[\"}]")
 _JSON_ARRAY: Final = re.compile(r"\[\s*\{\s*[\"}]")
+_EDN_MAP: Final = re.compile(r"[\s\[(]*\{")
 _EDN: Final = re.compile(r"(?:[\s,]+|;[^\n]*)*[\[({#]")
 _EDN_EVENTS: Final = re.compile(r"(?:[\s,]+|;[^\n]*)*(?:[\[(](?:[\s,]+|;[^\n]*)*)?[{#\])]")
 
@@ -49,19 +58,24 @@ class Choices:
         keyed: values are [key value]; None: their shape decides.
         nil_is_a_value: a read of nil saw that nothing was written, even if the tool ignores such reads.
         initial: the initial value of each key, as JSON; UNSET: the one of the model.
-        model: name of the model, which `initial` needs.
+        model: name of the model, which `initial` needs. The values of kv are text.
+        renames: other names for members, types and operations.
+        needs_real_time: the check asks which operations overlap, so a file must have invocations.
     """
 
     keyed: bool | None = None
     nil_is_a_value: bool = False
     initial: Any = UNSET
     model: str = ""
+    renames: Renames = NO_RENAMES
+    needs_real_time: bool = True
 
     def applied_to(self, reading: Reading) -> Reading:
         """Return the rules of a format with the user's choices."""
         keyed = reading.keyed if self.keyed is None else self.keyed
         nil_is_unknown = reading.nil_is_unknown and not self.nil_is_a_value
-        return replace(reading, keyed=keyed, nil_is_unknown=nil_is_unknown, initial=self.initial, model=self.model)
+        given = {"initial": self.initial, "model": self.model, "needs_real_time": self.needs_real_time}
+        return replace(reading, keyed=keyed, nil_is_unknown=nil_is_unknown, **given)
 
 
 NO_CHOICES: Final = Choices()
@@ -71,7 +85,7 @@ def load(path: Path, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
     """Read a history of any known format.
 
     Args:
-        path: of the file.
+        path: of the file; "-" is standard input.
         name: of the format; "auto" recognizes it by the content.
         choices: how to interpret the file.
 
@@ -79,37 +93,60 @@ def load(path: Path, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
         UsageError: there is no such format.
         HistoryError: the file cannot be read, is empty or malformed, or has an unknown format.
     """
+    name = _OF_ELLE_CLI.get(name, name)
     if name not in FORMATS:
         raise UsageError(f"unknown format {name!r}", f"choose one of {', '.join(FORMATS)}")
-    if name == OWN or (name == AUTO and _is_json_lines(path)):
-        return _json_lines(path, choices)
-    return _foreign(path, name, choices)
-
-
-def _json_lines(path: Path, choices: Choices) -> Imported:
-    """Read JSON lines: of kingslayer, or of another tool, which may lack members or have another order."""
-    if choices != NO_CHOICES:
-        return _foreign(path, JSON_LINES, choices)
     try:
-        history = History.load(path)
-    except HistoryError as error:
+        return read(Text.of(path), name, choices)
+    except MemoryError:
+        reason = f"{name_of(path)}: too large for the memory that this process may use"
+        raise HistoryError(reason, "check it with more memory, or split it by key") from None
+
+
+def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
+    """Return the history in a text, as `load` does."""
+    form = _format_of(file, choices.renames) if name == AUTO else name
+    file.refuse_long_events(b"{" if form in _WITHOUT_LINES else b"\n")
+    if form != OWN:
+        return _foreign(file, form, choices)
+    if choices.keyed or choices.renames or choices.initial is not UNSET:
+        return _foreign(file, JSON_LINES, choices)
+    try:
+        history = History.decode(file.data, Path(file.path))
+        if _is_as_recorded(history, choices) and not _may_be_too_deep(file, history):
+            return Imported(history, OWN)
+    except HistoryError as error:  # another tool's lines may lack members, or have another order
         try:
-            return _foreign(path, JSON_LINES, choices)
+            return _foreign(file, JSON_LINES, choices)
         except HistoryError as other:
-            raise other if isinstance(error, NotInOrder) or not _is_own(path) else error from None
-    if _asks_with_key(history):
-        return _foreign(path, JSON_LINES, choices)
-    for event in history.non_client_events:
-        if not is_no_client(str(event.process), event.f):
-            reason, hint = named_client(str(event.process))
-            raise HistoryError(f"{path}: event {event.index}: {reason}", hint)
-    return Imported(history, OWN)
+            is_own = is_event(file.head.partition("\n")[0].encode()) and "not JSON" in other.message
+            raise error if is_own and not isinstance(error, NotInOrder) else other from None
+    return _foreign(file, JSON_LINES, choices)
 
 
-def _is_own(path: Path) -> bool:
-    """Return whether the first line is an event of kingslayer's own format."""
-    with path.open("rb") as file:
-        return is_event(file.readline())
+def _is_as_recorded(history: History, choices: Choices) -> bool:
+    """Return whether events mean what they mean in a run. If not, another tool wrote them, and they are interpreted.
+
+    Raises:
+        HistoryError: the events do not pair.
+    """
+    columns = history.columns
+    if not all(is_no_client(str(event.process), event.f) for event in history.non_client_events):
+        return False
+    if any(NO_RENAMES.operation(f) != f for f in columns.fs) or (choices.keyed is None and _asks_with_key(history)):
+        return False
+    if "write" not in columns.fs:
+        return True
+    writes = (columns.f == columns.fs.index("write")) & (columns.outcome == OK)
+    return not np.any(writes & (columns.value == NULL) & (columns.result != NULL))
+
+
+def _may_be_too_deep(file: Text, history: History) -> bool:
+    """Return whether the brackets of a file are nested beyond the limit. Those in strings count, too."""
+    if isinstance(history.events, Lines) and history.events.longest() <= 2 * DEPTH_MAX:
+        return False
+    steps = np.frombuffer(file.data.translate(_STEPS, _NOT_BRACKETS), np.int8)
+    return int(steps.cumsum(dtype=np.int32).max(initial=0)) > DEPTH_MAX + 1
 
 
 def _asks_with_key(history: History) -> bool:
@@ -122,21 +159,40 @@ def _asks_with_key(history: History) -> bool:
     return isinstance(value, list) and len(value) == 2 and value[1] is None
 
 
-def _foreign(path: Path, name: str, choices: Choices) -> Imported:
-    file = Text.of(path)
-    form = detect(file.text, file.path) if name == AUTO else name
+def _foreign(file: Text, form: str, choices: Choices) -> Imported:
     model = "kv" if form == "porcupine-kv" else ""
     module, function = _READERS[form]
-    reader: Callable[[Text], tuple[Records, Reading]]
     reader = getattr(import_module(f"kingslayer.formats.{module}"), function)
+    texts = {"texts": True} if choices.model == "kv" and form in ("csv", "jepsen-edn") else {}
     with without_collections():
-        records, reading = reader(file)
+        records, reading = reader(file, choices.renames, **texts)
         found = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
     return replace(found, model=model)
 
 
+def _format_of(file: Text, renames: Renames) -> str:
+    """Return the name of the format of a file; OWN for all JSON lines.
+
+    Raises:
+        HistoryError: the format is unknown.
+    """
+    if _JSON_OBJECT.match(file.head.lstrip()):
+        return OWN
+    from kingslayer.formats.table import CSV, find_header
+
+    known = 0 if _EDN_MAP.match(file.head) or _JSON_ARRAY.match(file.head) else find_header(file.head, renames).known
+    if known >= _SURELY_A_HEADER:
+        return CSV
+    try:
+        return detect(file.text, file.path)
+    except HistoryError:
+        if known:  # the errors of a table name the columns to rename
+            return CSV
+        raise
+
+
 def detect(text: str, path: str) -> str:
-    """Return the name of the format of a text that is not JSON lines.
+    """Return the name of the format of a text that is neither JSON lines nor a table.
 
     Raises:
         HistoryError: the format is unknown.
@@ -160,13 +216,3 @@ def detect(text: str, path: str) -> str:
         return EDN
     reason = f"{path}:1: not a history in a known format: it begins with {first[:40]!r}"
     raise HistoryError(reason, f"{HINT}; name the format with --format, one of {', '.join(FORMATS[1:])}")
-
-
-def _is_json_lines(path: Path) -> bool:
-    """Return whether the file begins like JSON lines."""
-    try:
-        with path.open("rb") as file:
-            head = file.read(_HEAD_BYTES)
-    except OSError as error:
-        raise unreadable(path, error) from error
-    return _JSON_OBJECT.match(head.decode(errors="replace").lstrip("\ufeff").lstrip()) is not None

@@ -15,10 +15,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from kingslayer.formats.edn_atoms import DIGITS_MAX, NAME, EdnError, Keyword, Symbol, atom
-
-DEPTH_MAX: Final = 100
-"""Deepest nesting of collections. A deeper value is an error, since it could crash recursive functions."""
+from kingslayer.formats.edn_atoms import NAME, EdnError, Keyword, Symbol, atom
+from kingslayer.limits import DEPTH_MAX, DIGITS_MAX, TOO_DEEP
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +168,7 @@ class _Reader:
             else:
                 if word in _CLOSING or (word[0] == "#" and word[1:2] != "#"):
                     if len(stack) == DEPTH_MAX:
-                        raise EdnError(offset, f"more than {DEPTH_MAX} levels of nesting")
+                        raise EdnError(offset, TOO_DEEP)
                     stack.append(_Open(word, offset, []))
                     continue
                 if word in ("]", ")", "}"):

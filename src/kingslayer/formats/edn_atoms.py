@@ -9,7 +9,8 @@ from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Any, ClassVar, Final
 
-DIGITS_MAX: Final = 4_000  # of an integer; Python does not read longer ones
+from kingslayer.formats.json_values import finite
+from kingslayer.limits import DIGITS_MAX, TOO_MANY_DIGITS
 
 
 class EdnError(ValueError):
@@ -76,6 +77,7 @@ NAME: Final = re.compile(
 )
 """A symbol or a tag. Java names a lambda `Foo$$Lambda$7/0x08`, which Clojure prints as a symbol."""
 _KEYWORD: Final = re.compile(r":[^\s/:@^`~][^\s/@^`~]*(?:/[^\s@^`~]+)?")
+_PLAIN_KEYWORD: Final = re.compile(r":[A-Za-z_][\w.*+!?<>=-]*(?:/[A-Za-z_][\w.*+!?<>=-]*)?", re.ASCII)
 _CONSTANTS: Final[dict[str, Any]] = {"nil": None, "true": True, "false": False}
 SPECIAL: Final = {"##Inf": math.inf, "##-Inf": -math.inf, "##NaN": math.nan}
 CHARS: Final = {
@@ -83,6 +85,11 @@ CHARS: Final = {
 }  # fmt: skip
 ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\"}
 _ESCAPE: Final = re.compile(r"\\(u[0-9A-Fa-f]{4}|[0-3]?[0-7]{1,2}|.)", re.DOTALL)
+
+
+def is_keyword(text: str) -> bool:
+    """Return whether a text such as ":read" is one keyword, and nothing else, for every reader of EDN."""
+    return _PLAIN_KEYWORD.fullmatch(text) is not None
 
 
 def atom(word: str, offset: int) -> Any:
@@ -118,7 +125,9 @@ def atom(word: str, offset: int) -> Any:
 
 
 def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
-    match = _NUMBER.fullmatch(word) if len(word) <= DIGITS_MAX and word.isascii() else None
+    if len(word) > DIGITS_MAX:
+        raise EdnError(offset, TOO_MANY_DIGITS)
+    match = _NUMBER.fullmatch(word) if word.isascii() else None
     if match is None:
         raise EdnError(offset, f"{word[:40]} is not a number")
     sign = -1 if word[0] == "-" else 1
@@ -126,7 +135,7 @@ def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
         if match["integer"]:
             return sign * int(match["integer"])
         if match["float"]:
-            return float(word)
+            return finite(word)
         if match["ratio"]:
             fraction = sign * Fraction(match["ratio"])
             return fraction if fraction.denominator != 1 else fraction.numerator
@@ -136,7 +145,7 @@ def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
         base = 16 if match["hex"] else 8 if match["octal"] else int(match["radix"])
         return sign * int(digits, base)
     except (ValueError, ZeroDivisionError, InvalidOperation) as error:
-        raise EdnError(offset, f"{word} is not a number") from error
+        raise EdnError(offset, str(error) if match["float"] else f"{word} is not a number") from error
 
 
 def _string(word: str, offset: int) -> str:

@@ -11,14 +11,19 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels import edn_scan, tokens
 from kingslayer.columns import ABSENT, Numbering
-from kingslayer.formats.edn import read
-from kingslayer.formats.edn_atoms import EdnError
-from kingslayer.formats.records import Records, Values
+from kingslayer.formats.edn import Tagged, read, read_first
+from kingslayer.formats.edn_atoms import EdnError, Keyword
+from kingslayer.formats.names import MEMBERS, NO_RENAMES, OF_EVENTS, plain_name
+from kingslayer.formats.records import Members, Records, Values
+from kingslayer.formats.unknown_members import HARMLESS
 from kingslayer.formats.values import to_json
 from kingslayer.op import is_no_client
 
 _LIST_OF_INTEGERS: Final = re.compile(rb"#?[\[({] *-?[0-9]+(?:[ ,]+-?[0-9]+)* *[\])}]")
 _SEPARATORS: Final = re.compile(rb"[ ,]+")
+_SCANNED: Final = frozenset(map(Keyword, OF_EVENTS))
+_FIRST_EVENTS: Final = 4
+_REREAD_BYTES_MAX: Final = 4_000
 _WORDS: Final = {tokens.NULL: None, tokens.FALSE: False, tokens.TRUE: True}
 
 
@@ -53,9 +58,31 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
     records = Records(
         path=path, names=names, fs=fs, values=values, line=lambda row: data.count(b"\n", 0, place[row]) + 1, **columns
     )
+    records.members = lambda row: _members(data[place[row] : place[row + 1] if row + 1 < len(place) else None])
+    if _needs_general_reader(records):
+        return None
     cas = fs.index("cas") if "cas" in fs else ABSENT
     triples = records.value[(records.f == cas) & (values.first[records.value] == ABSENT)]
     return None if any(isinstance(values.items[each], list) for each in np.unique(triples).tolist()) else records
+
+
+def _members(event: bytes) -> Members:
+    """Return the members that the scan has skipped. Reading a large value twice would take too long."""
+    try:
+        fields, _ = read_first(event[:_REREAD_BYTES_MAX].decode())
+    except ValueError:  # it is longer, or the scan skips more than the general reader knows
+        return Members(True, {})
+    fields = fields.value if isinstance(fields, Tagged) else fields
+    named = {plain_name(name): value for name, value in fields.items() if value is not None and name not in _SCANNED}
+    return Members(Keyword("value") in fields, {name: value for name, value in named.items() if name not in HARMLESS})
+
+
+def _needs_general_reader(records: Records) -> bool:
+    """Return whether names are spelled in another way than the scan knows, or a map is a whole operation."""
+    clients = np.flatnonzero(records.process >= 0)[:_FIRST_EVENTS].tolist()
+    if any(name in MEMBERS for row in clients for name in records.members(row).others):
+        return True
+    return any(NO_RENAMES.operation(f) != f for f in records.fs)
 
 
 def _bounds(ids: Any) -> list[tuple[int, int]]:

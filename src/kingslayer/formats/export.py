@@ -13,12 +13,13 @@ from msgspec import UNSET
 from numpy.typing import NDArray
 
 from kingslayer.columns import Columns
-from kingslayer.errors import ClusterError, UsageError
-from kingslayer.formats.edn_atoms import Keyword
+from kingslayer.errors import ClusterError, HistoryError, UsageError
+from kingslayer.formats.edn_atoms import Keyword, is_keyword
 from kingslayer.formats.edn_writer import write
 from kingslayer.formats.jepsen_maps import COMPARING, EDN, HEADER, KEYED
 from kingslayer.formats.reading import Imported
 from kingslayer.history import History
+from kingslayer.limits import TOO_DEEP, is_too_deep
 from kingslayer.op import NEMESIS, Op
 
 PARQUET: Final = "parquet"
@@ -36,6 +37,7 @@ def export(source: Imported, to: str, path: Path) -> None:
 
     Raises:
         UsageError: there is no such format, or a package for it is not installed.
+        HistoryError: an event is nested too deeply.
         ClusterError: the file cannot be written.
     """
     ending(to)
@@ -110,7 +112,7 @@ def _line(op: Op, keyed: bool, absent: Sequence[str]) -> str:
         "time": op.time,
         "process": op.process if client else _no_client(op.process),
         "type": Keyword(op.type),
-        "f": Keyword(op.f),
+        "f": Keyword(op.f) if is_keyword(f":{op.f}") else op.f,
         "value": [op.key, op.value] if keyed and client else op.value,
     }
     if not client and op.key is not None:
@@ -121,7 +123,21 @@ def _line(op: Op, keyed: bool, absent: Sequence[str]) -> str:
         fields["node"] = op.node
     if op.error is not None:
         fields["error"] = op.error
-    return f"{{{', '.join(f':{name} {write(value)}' for name, value in fields.items() if name not in absent)}}}\n"
+    if is_too_deep(fields):
+        raise HistoryError(f"event {op.index} cannot be exported: it has {TOO_DEEP}", "no reader of EDN would take it")
+    members = (f":{name} {write(_with_keywords(value))}" for name, value in fields.items() if name not in absent)
+    return f"{{{', '.join(members)}}}\n"
+
+
+def _with_keywords(value: Any) -> Any:
+    """Return a value with keywords in place of texts such as ":r", as they were in a file of Jepsen."""
+    if type(value) is str:
+        return Keyword(value[1:]) if is_keyword(value) else value
+    if isinstance(value, list | tuple):
+        return [item if type(item) is int else _with_keywords(item) for item in value]
+    if isinstance(value, dict):
+        return {_with_keywords(name): _with_keywords(item) for name, item in value.items()}
+    return value
 
 
 def _no_client(process: int | str) -> Any:

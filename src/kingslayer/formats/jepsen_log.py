@@ -15,10 +15,12 @@ from msgspec import UNSET
 from kingslayer.formats.edn import read_first
 from kingslayer.formats.edn_atoms import EdnError
 from kingslayer.formats.jepsen_maps import JEPSEN
+from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.reading import Reading
 from kingslayer.formats.records import Collector, Place, Records
 from kingslayer.formats.text import Text
 from kingslayer.formats.values import to_json
+from kingslayer.limits import cut
 
 LOG: Final = "jepsen-log"
 PORCUPINE_LOG: Final = "porcupine-log"
@@ -36,25 +38,25 @@ OPERATION: Final = re.compile(
 _REST: Final = re.compile(r"\s+:(?P<type>\S+)\s+:(?P<f>\S+)\s+(?P<value>\S.*?)\s*")
 
 
-def read_log(file: Text) -> tuple[Records, Reading]:
+def read_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
     """Return the events of a log, as Jepsen interprets them.
 
     Raises:
         HistoryError: a line with an event is incomplete.
     """
-    return _records(file), JEPSEN
+    return _records(file, renames), JEPSEN
 
 
-def read_porcupine_log(file: Text) -> tuple[Records, Reading]:
+def read_porcupine_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
     """Return the events of a log, as Porcupine interprets them.
 
     Raises:
         HistoryError: a line with an event is incomplete.
     """
-    return _records(file), PORCUPINE
+    return _records(file, renames), PORCUPINE
 
 
-def _records(file: Text) -> Records:
+def _records(file: Text, renames: Renames) -> Records:
     line, counted = 1, 0
     values: dict[str, tuple[Any, str | None]] = {}
     events = Collector(file.path)
@@ -65,16 +67,15 @@ def _records(file: Text) -> Records:
         rest = _REST.fullmatch(match["rest"])
         if rest is None:
             raise place.error("an event needs a process, a type, an f and a value")
-        kind, written, process = rest["type"], rest["value"], match["process"]
+        kind, f = renames.type(rest["type"]), renames.operation(rest["f"])
+        written, process = rest["value"], match["process"]
         client = process[0] != ":"
         if client and written not in values:
             values[written] = _value(written)
         value, error = values[written] if client else (written, None)
         if value is UNSET and kind in ("invoke", "ok"):
-            raise place.error(f"the value {written} is not EDN: {error}")
-        events.add(
-            line, int(process) if client else process, kind, rest["f"], None if value is UNSET else value, error=error
-        )
+            raise place.error(f"the value {cut(written)} is not EDN: {error}")
+        events.add(line, int(process) if client else process, kind, f, None if value is UNSET else value, error=error)
     return events.records()
 
 

@@ -51,6 +51,7 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     else:
         if np.all(records.number != MISSING):
             _refuse_repeated_index(records)
+        _refuse_some_times(records)
         order, rank, by = lines, lines, ""
         remarks.append("the file has no times: the order of its lines counts")
     if by and np.any(rank != lines):
@@ -102,6 +103,15 @@ def _refuse_repeated_index(records: Records) -> None:
     first, second = order[again[0]], order[again[0] + 1]
     reason = f"line {records.line(int(first))} has the index {records.number[second]}, too"
     raise records.place(second).error(reason, _JOINED)
+
+
+def _refuse_some_times(records: Records) -> None:
+    """Raise an error if only some events have times, and these contradict the order of the lines."""
+    timed = records.time != MISSING
+    times = records.time[timed & (records.process >= 0)]
+    if np.any(times[1:] < times[:-1]):
+        reason = "this event has no time, but others have, and their lines are not in order"
+        raise records.place(int(np.argmin(timed))).error(reason, _JOINED)
 
 
 def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed: Rows) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.reading import Reading
 from kingslayer.formats.records import Collector, Place, Records
 from kingslayer.formats.text import Text
@@ -20,7 +21,7 @@ LINE: Final = re.compile(
 )
 
 
-def read_kv(file: Text) -> tuple[Records, Reading]:
+def read_kv(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
     """Return the events of a file.
 
     Raises:
@@ -34,5 +35,6 @@ def read_kv(file: Text) -> tuple[Records, Reading]:
         if match is None:
             reason = 'this line does not have the form {:process 0, :type :invoke, :f :get, :key "0", :value nil}'
             raise Place(file.path, line).error(reason)
-        events.add(line, int(match["process"]), match["type"], match["f"], match["value"], key=match["key"])
+        kind, f = renames.type(match["type"]), renames.operation(match["f"])
+        events.add(line, int(match["process"]), kind, f, match["value"], key=match["key"])
     return events.records(), Reading()

@@ -16,10 +16,12 @@ from numpy.typing import NDArray
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.columns import ABSENT, FAIL, INFO, NEVER, NULL, OK, Columns, Numbers
 from kingslayer.errors import HistoryError
+from kingslayer.formats.completions import add_invocations, has_only_completions
 from kingslayer.formats.initial import begin_with
 from kingslayer.formats.keys import take_keys
 from kingslayer.formats.order import ordered, refuse_contradiction
 from kingslayer.formats.records import HINT, INVOKE, Records
+from kingslayer.formats.unknown_members import ignored, refuse_other_keys, refuse_other_times, refuse_other_values
 from kingslayer.history import History
 from kingslayer.lines import LazyEvents
 from kingslayer.op import FOREIGN_NEMESIS, INITIAL, NEMESIS, EventType, Op
@@ -46,6 +48,7 @@ class Reading:
         keyed: values are [key value], as jepsen.independent writes them; None: their shape decides.
         initial: the initial value of each key; UNSET: the one of the model.
         model: name of the model that the history is checked against, for `initial`.
+        needs_real_time: the check asks which operations overlap, so a file must have invocations.
     """
 
     nil_is_unknown: bool = False
@@ -53,6 +56,7 @@ class Reading:
     keyed: bool | None = None
     initial: Any = UNSET
     model: str = ""
+    needs_real_time: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +95,16 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         raise HistoryError(f"{records.path}: no operation in it, read as {name}", HINT)
     remarks: list[str] = []
     order, place = ordered(records, remarks)
-    invoked, completed = _paired(records, place)
-    refuse_contradiction(records, place, invoked, completed)
+    refuse_other_times(records, order)
+    remarks += ignored(records)
+    if has_only_completions(records):
+        order, invoked, completed = add_invocations(records, place, reading.needs_real_time, remarks)
+    else:
+        invoked, completed = _paired(records, place)
+        refuse_contradiction(records, place, invoked, completed)
+    refuse_other_values(records, invoked, completed)
     keys = take_keys(records, invoked, completed, reading.keyed, remarks)
+    refuse_other_keys(records, invoked, completed, keys)
     _complete(records, invoked, completed)
     _take_tokens(records, invoked, completed)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if reading.nil_is_unknown else 0

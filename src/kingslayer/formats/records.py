@@ -13,9 +13,13 @@ from numpy.typing import NDArray
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.columns import ABSENT, FAIL, INFO, OK, Numbering
 from kingslayer.errors import HistoryError
+from kingslayer.limits import cut
 from kingslayer.op import is_no_client
+from kingslayer.quoting import command_line
 
 HINT: Final = "docs/how-to-import.md shows what each format looks like"
+
+_REASON_CHARS_MAX: Final = 400
 
 INVOKE: Final = 3
 """The type of an invocation, beside OK, FAIL and INFO."""
@@ -31,7 +35,19 @@ class Place(NamedTuple):
 
     def error(self, reason: str, hint: str = HINT) -> HistoryError:
         """Return an error that names the file, the line and the reason."""
-        return HistoryError(f"{self.path}:{self.line}: {reason}", hint)
+        return HistoryError(f"{self.path}:{self.line}: {cut(reason, _REASON_CHARS_MAX)}", hint)
+
+
+class Members(NamedTuple):
+    """What an event had in the file besides its columns.
+
+    Attributes:
+        has_value: it had the member `value`, even if that was null.
+        others: its unknown members that are not null, by name.
+    """
+
+    has_value: bool
+    others: Mapping[str, Any]
 
 
 class Values:
@@ -85,6 +101,8 @@ class Records:
         line: returns the line of a row, counted from 1.
         triple: the first row with a cas of the form [key old new], which `value` has as [key [old new]]; -1 if none.
         initial: how many of the last rows are no events of the file, but stand for initial values.
+        members: returns the further members of a row.
+        has_spans: each operation was one record, with its start and its end.
     """
 
     path: str
@@ -103,13 +121,17 @@ class Records:
     line: Callable[[int], int]
     triple: int = -1
     initial: int = 0
+    members: Callable[[int], Members] = lambda _: Members(True, {})
+    has_spans: bool = False
 
     def __len__(self) -> int:
         return len(self.process)
 
     def are_timed(self) -> bool:
         """Say whether the file has times: each event has one, and not always the same."""
-        return bool(np.all(self.time != MISSING)) and (len(self) < 3 or bool(np.any(self.time != self.time[0])))
+        if np.any(self.time == MISSING):
+            return False
+        return self.has_spans or len(self) < 3 or bool(np.any(self.time != self.time[0]))
 
     def place(self, row: int) -> Place:
         """Return the place of a row in the file."""
@@ -182,7 +204,8 @@ class Collector:
         """
         place = Place(self._path, line)
         if kind not in TYPES:
-            raise place.error(f"the type {kind} is not invoke, ok, fail or info")
+            hint = f"say what it means, such as {command_line(['--rename', f'{cut(kind)}=ok'])}"
+            raise place.error(f"the type {kind} is not invoke, ok, fail or info", hint)
         if isinstance(process, str):
             if not is_no_client(process, f):
                 raise place.error(*named_client(process))

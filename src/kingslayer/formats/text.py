@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Final
 
 from kingslayer.errors import HistoryError
+from kingslayer.limits import EVENT_BYTES_MAX, HISTORY_BYTES_MAX, size_in_words
+from kingslayer.text_files import decoded, name_of, read_utf8
 
-_GZIP: Final = b"\x1f\x8b"
-_MARK: Final = b"\xef\xbb\xbf"
+_HINT: Final = "give a history file, or the folder of a run"
+_HEAD_BYTES: Final = 1 << 16
+_NOT_BLANK: Final = re.compile(rb"\S")
 
 
 @dataclass(frozen=True)
@@ -27,21 +31,15 @@ class Text:
 
     @classmethod
     def of(cls, path: Path) -> Text:
-        """Read a file.
+        """Read a file, or standard input.
 
         Raises:
-            HistoryError: the file cannot be read, is empty, or is compressed.
+            HistoryError: the file cannot be read, is empty, or is too large.
         """
-        try:
-            data = path.read_bytes()
-        except OSError as error:
-            raise unreadable(path, error) from error
-        if data.startswith(_GZIP):
-            raise HistoryError(f"{path}: compressed by gzip", f"decompress it first: gunzip --keep {path}")
-        text = cls(str(path), data.removeprefix(_MARK))
-        if not text.text.strip():
+        text = cls(name_of(path), read_utf8(path, HISTORY_BYTES_MAX, HistoryError, _HINT))
+        if not _NOT_BLANK.search(text.data):
             hint = "the file is empty: did the run that wrote it start at all?"
-            raise HistoryError(f"{path}: no event in it", hint)
+            raise HistoryError(f"{text.path}: no event in it", hint)
         return text
 
     @cached_property
@@ -51,15 +49,32 @@ class Text:
         Raises:
             HistoryError: it is not UTF-8.
         """
-        try:
-            return self.data.decode("utf-8")
-        except UnicodeDecodeError as error:
-            line = self.data.count(b"\n", 0, error.start) + 1
-            column = error.start - self.data.rfind(b"\n", 0, error.start)
-            message = f"{self.path}:{line}:{column}: not UTF-8: byte 0x{self.data[error.start]:02x}"
-            raise HistoryError(message, "a history is a text file; is this another file?") from error
+        return decoded(self.data, self.path, HistoryError)
+
+    @cached_property
+    def head(self) -> str:
+        """The beginning of the content, which is enough to recognize most formats."""
+        return self.data[:_HEAD_BYTES].decode(errors="replace")
+
+    def refuse_long_events(self, separator: bytes) -> None:
+        """Check that no event is past the limit, without parsing anything.
+
+        Args:
+            separator: a character that each event has: the end of its line, or the beginning of its map.
+
+        Raises:
+            HistoryError: the character does not occur for more than EVENT_BYTES_MAX bytes.
+        """
+        at = 0
+        while len(self.data) - at > EVENT_BYTES_MAX:
+            last = self.data.rfind(separator, at, at + EVENT_BYTES_MAX + 1)
+            if last < 0:
+                line = self.data.count(b"\n", 0, at) + 1
+                message = f"{self.path}:{line}: an event is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}"
+                raise HistoryError(message, "record a digest in place of a large value")
+            at = last + 1
 
 
 def unreadable(path: Path, error: OSError) -> HistoryError:
     """Return the error of a file that cannot be opened."""
-    return HistoryError(f"{path}: {error.strerror}", "give a history file, or the folder of a run")
+    return HistoryError(f"{path}: {error.strerror}", _HINT)

@@ -11,9 +11,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kingslayer.formats.edn import DEPTH_MAX, Map, Tagged, read, read_all, read_elements
+from kingslayer.formats.edn import Map, Tagged, read, read_all, read_elements
 from kingslayer.formats.edn_atoms import Char, EdnError, Keyword, Symbol
 from kingslayer.formats.edn_writer import write
+from kingslayer.limits import DEPTH_MAX
 
 K = Keyword
 
@@ -96,7 +97,8 @@ REFUSED = {
     "# 0": "not a tag",
     "#:a 1": "must be followed by a map",
     "[" * (DEPTH_MAX + 1): "levels of nesting",
-    "9" * 5_000: "not a number",
+    "9" * 5_000: "more than 4,000 digits",
+    "1e999": "beyond the range of a double",
 }
 
 

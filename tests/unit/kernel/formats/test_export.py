@@ -32,7 +32,8 @@ def test_what_json_lacks_becomes_text_that_nothing_else_becomes() -> None:
     assert texts[:6] == [":a", '":a"', '"\\":a\\""', "'a", '"\'a"', "a"]
     assert len({json.dumps(text) for text in texts}) == len(values)
     assert to_json(Map({Keyword("a"): 1, "a": math.nan, ":a": (2,)})) == {":a": 1, "a": "###NaN", '":a"': [2]}
-    assert to_json(Map({1: 2})) == "#{1 2}"
+    assert to_json(Map({1: 2})) == {"1": 2}
+    assert to_json(Map({1: 2, "1": 3})) == '#{"1" 3, 1 2}'
 
 
 _VALUES = st.sampled_from([None, 0, 1, [0, 1], ":a", '":a"'])

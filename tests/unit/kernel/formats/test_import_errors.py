@@ -41,7 +41,7 @@ MALFORMED = {
     "no f": (OK + "{:process 1 :type :invoke}", ":3: the operation has no name"),
     "unknown type": (OK + "{:process 1 :type :began :f :read}", ":3: the type began is not invoke"),
     "process of a wrong type": (OK + "{:process 1.5 :type :invoke :f :read}", ":3: the process is 1.5"),
-    "process by name": (OK + '{:process "1" :type :invoke :f :read}', ':3: the process is "1"'),
+    "process by name": (OK + '{:process "c1" :type :invoke :f :read}', ':3: the process is "c1"'),
     "f of a wrong type": (OK + "{:process 1 :type :invoke :f [1]}", r":3: \[1\] is not a name"),
     "time of a wrong type": (OK + "{:process 1 :type :invoke :f :read :time :a}", ':3: the time is ":a"'),
     "index of a wrong type": (OK + "{:process 1 :type :invoke :f :read :index :a}", ':3: the index is ":a"'),
@@ -63,15 +63,19 @@ MALFORMED = {
     "JSON, cut short": (ELLE[:-3], r":2:\d+: not JSON"),
     "JSON, no array of maps": ('[{"process":0,"type":"invoke","f":"read"}, 1]', ":1: an event is a map"),
     "JSON, misspelt": (ELLE.replace("value", "vclue", 1), ':1: unknown member "vclue": is it meant to be "value"'),
-    "JSON, constant": ('[{"process":0,"type":"invoke","f":"write","value":NaN}]', ":1: not JSON: NaN"),
+    "JSON, constant": ('[{"process":0,"type":"invoke","f":"write","value":NaN}]', ":1:2: not JSON: NaN"),
     "JSON, half a pair": ('[{"process":0,"type":"invoke","f":"write","value":"\\ud800"}]', ":1: not JSON"),
     "JSON, deep": (
         f'[{{"process":0,"type":"invoke","f":"write","value":{"[" * 500}{"]" * 500}}}]',
-        ":1: not JSON: more than 100 levels",
+        ":1: more than 100 levels",
     ),
-    "JSON, very deep": (f'[{{"process":{"[" * 100_000}', ":1: not JSON"),
+    "JSON, very deep": (f'[{{"process":{"[" * 100_000}', ":1:2: not JSON: more than 100 levels"),
     "JSON, after the array": (ELLE + "[]", ":3:1: not JSON: unexpected text"),
     "ours, very deep": (OWN + '{"index":' + "[" * 100_000 + "\n", ":3: "),
+    "ours, deep": (OWN.replace('"value":1', f'"value":{"[" * 600}{"]" * 600}'), ":1: more than 100 levels"),
+    "ours, infinite": (OWN.replace('"value":1', '"value":1e999'), ":1:1: .*1e999 is beyond the range of a double"),
+    "ours, long integer": (OWN.replace('"value":1', f'"value":{"9" * 5000}'), ":1:1: .*more than 4,000 digits"),
+    "JSON, a member twice": (ELLE.replace('"value":1', '"value":1,"value":2'), ":1:2: .*a member twice"),
     "only names": ('{"index":0,"time":1,"process":"a","type":"invoke","f":"read"}\n', 'the process is "a"'),
     "empty": ("", "no event in it"),
     "blank": (" \n\n", "no event in it"),
@@ -100,13 +104,13 @@ def test_the_error_names_the_place(tmp_path: Path, case: str) -> None:
 
 
 def test_bytes_that_are_no_text(tmp_path: Path) -> None:
-    """What is not UTF-8 is refused with line and column, a compressed file with what to do."""
+    """What is not UTF-8 is refused with line and column, and half of a compressed file as damaged."""
     path = tmp_path / "history"
     path.write_bytes(OK.encode() + b'{:process "\xff"}')
     with pytest.raises(HistoryError, match=":3:12: not UTF-8: byte 0xff"):
         check(path, "register", 5.0, silent)
     path.write_bytes(gzip.compress(OK.encode())[:40])
-    with pytest.raises(HistoryError, match="compressed by gzip"):
+    with pytest.raises(HistoryError, match="the compressed file is damaged"):
         check(path, "register", 5.0, silent)
 
 

@@ -216,8 +216,8 @@ def test_elles_json(tmp_path: Path) -> None:
     found = imported(tmp_path, ELLE)
     assert found.format == "elle-json"
     assert [(op.index, *told(op)) for op in found.history.events] == [
-        (1, 0, "invoke", "write", None, [1, {"a": '":b"'}]),
-        (2, 0, "ok", "write", None, [1, {"a": '":b"'}]),
+        (1, 0, "invoke", "write", None, [1, {"a": ":b"}]),
+        (2, 0, "ok", "write", None, [1, {"a": ":b"}]),
         (3, ":nemesis", "info", "kill", None, None),
         (4, 0, "invoke", "read", None, None),
     ]
@@ -226,8 +226,8 @@ def test_elles_json(tmp_path: Path) -> None:
 def test_a_format_can_be_named(tmp_path: Path) -> None:
     """--format overrides the look at the content; a name that is none is a usage error."""
     assert imported(tmp_path, EDN, "jepsen-edn").format == "jepsen-edn"
-    with pytest.raises(UsageError, match="unknown format 'edn'"):
-        imported(tmp_path, EDN, "edn")
+    with pytest.raises(UsageError, match="unknown format 'yaml'"):
+        imported(tmp_path, EDN, "yaml")
 
 
 def test_transactions_are_told_apart_from_typing_errors(tmp_path: Path) -> None:

@@ -127,7 +127,7 @@ def test_an_initial_value_that_does_not_fit_is_refused(tmp_path: Path) -> None:
 def test_the_option_is_named_where_it_is_missing(tmp_path: Path) -> None:
     """Where every value that nobody wrote is one, the result says how to say that it was there at first."""
     text = event(0, "invoke", "read") + event(0, "ok", "read", 0)
-    assert "--initial '0'" in checked(tmp_path, text).reasons[0]
+    assert "--initial 0" in checked(tmp_path, text).reasons[0]
     assert checked(tmp_path, text, choices=Choices(initial=0)).verdict == "valid"
 
 
@@ -165,7 +165,11 @@ def test_a_token_in_a_map_is_the_token(tmp_path: Path) -> None:
 
 
 _VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**70), 2**70) | st.floats(allow_nan=False) | st.text(max_size=4),
+    st.none()
+    | st.booleans()
+    | st.integers(-(2**70), 2**70)
+    | st.floats(allow_nan=False, allow_infinity=False)
+    | st.text(max_size=4),
     lambda inner: st.lists(inner, max_size=3),
     max_leaves=6,
 )

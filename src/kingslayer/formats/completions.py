@@ -1,0 +1,70 @@
+"""Reads a file that has only completions, as Elle's examples have.
+
+Nobody knows when its operations began. So each invocation is put as early as possible: right after the completion
+before it in its process.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer._kernels.edn_scan import MISSING
+from kingslayer.columns import ABSENT
+from kingslayer.formats.records import INVOKE, Records
+
+_HINT: Final = (
+    "record invocations too, or `start` and `end` of each operation (--rename maps other names to them). "
+    "For transactions, choose a level without real time, such as --consistency serializable"
+)
+
+Rows = NDArray[np.int64]
+
+
+def has_only_completions(records: Records) -> bool:
+    """Return whether clients complete operations, but never invoke one."""
+    of_clients = records.type[records.process >= 0]
+    return bool(len(of_clients)) and not np.any(of_clients == INVOKE)
+
+
+def add_invocations(
+    records: Records, place: Rows, needs_real_time: bool, remarks: list[str]
+) -> tuple[Rows, Rows, Rows]:
+    """Append an invocation for each completion.
+
+    Args:
+        records: of the file.
+        place: of each row in the order of the events.
+        needs_real_time: the check asks which operations overlap.
+        remarks: receives a sentence.
+
+    Returns:
+        All rows in order, the rows of the invocations, and those of their completions.
+
+    Raises:
+        HistoryError: the check needs real time.
+    """
+    order = np.argsort(place)
+    completed = order[records.process[order] >= 0]
+    if needs_real_time:
+        reason = "the file has no invocations, but this check must know when each operation began"
+        others = ", ".join(f'"{name}"' for name in records.members(int(completed[0])).others)
+        raise records.place(completed[0]).error(reason + (others and f"; its unknown members are {others}"), _HINT)
+    remarks.append("the file has only completions: invocations were added, and the events were numbered again")
+    count, added = len(records), len(completed)
+    source = np.append(np.arange(count), completed)
+    for name in ("process", "type", "f", "value", "key", "observed", "error", "number", "time"):
+        setattr(records, name, getattr(records, name)[source])
+    records.type[count:] = INVOKE
+    records.observed[count:] = records.error[count:] = ABSENT
+    records.time[:] = records.number[:] = MISSING
+    line, members = records.line, records.members
+    records.line, records.members = lambda row: line(int(source[row])), lambda row: members(int(source[row]))
+    by_process = completed[np.argsort(records.process[completed], kind="stable")]
+    follows = np.flatnonzero(records.process[by_process][1:] == records.process[by_process][:-1])
+    after = np.full(count, -1)  # by completion: the place of the one before it in its process
+    after[by_process[follows + 1]] = place[by_process[follows]]
+    order = np.argsort(np.append(2 * place, 2 * after[completed] + 1), kind="stable")
+    return order, np.arange(count, count + added), completed

@@ -1,0 +1,312 @@
+"""Turns maps into events, whether they come from EDN, JSON or the rows of a table.
+
+A map is one event, or one whole operation with its start and its end. The first map of a client decides which.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from difflib import get_close_matches
+from functools import lru_cache
+from typing import Any, Final
+
+import numpy as np
+from msgspec import UNSET
+
+from kingslayer._kernels.edn_scan import MISSING
+from kingslayer.errors import HistoryError
+from kingslayer.formats.edn_atoms import Keyword, Symbol
+from kingslayer.formats.names import MEMBERS, OF_EVENTS, Renames, plain_name
+from kingslayer.formats.records import Collector, Members, Place, Records
+from kingslayer.formats.times import NUMBER, read_time
+from kingslayer.formats.unknown_members import HARMLESS, rename_hint
+from kingslayer.formats.values import to_json
+from kingslayer.limits import cut
+from kingslayer.op import ANSWERS, GIVES
+
+_INTEGER_MAX: Final = 2**63
+_SHOWN_CHARS_MAX: Final = 60
+_ALIKE: Final = 0.75  # of difflib: "val" and "values" are like "value"
+_DIGITS: Final = re.compile(r"[0-9]{1,18}")
+_PORCUPINE: Final = {"call": "start", "return": "end"}
+_NO_OTHERS: Final = (Members(False, {}), Members(True, {}))
+
+
+@dataclass(slots=True)
+class _Map:
+    """A map with its members sorted into known and other ones, and its place in the file."""
+
+    place: Place
+    known: dict[str, Any] = field(default_factory=dict)
+    others: dict[str, Any] = field(default_factory=dict)
+
+    def lacks(self, member: str, reason: str = "") -> HistoryError:
+        """Return the error of a missing member, which may be there under another name."""
+        reason = reason or f"the event has no {member}"
+        if not self.others:
+            return self.place.error(reason)
+        names = cut(", ".join(f'"{name}"' for name in self.others))
+        return self.place.error(f"{reason}; its unknown members are {names}", rename_hint([*self.others], member))
+
+
+class Maps:
+    """Collects the maps of a file one by one.
+
+    Args:
+        path: of the file, for messages.
+        renames: what the user renamed.
+        as_json: converts a value of the file.
+    """
+
+    def __init__(self, path: str, renames: Renames, as_json: Callable[[Any], Any]) -> None:
+        self._path = path
+        self._renames = renames
+        self._as_json = as_json
+        self._paths = [(old.split("."), new) for old, new in renames.members.items() if "." in old]
+        self._harmless = {*HARMLESS, *(path[0] for path, _ in self._paths)}
+        self._events = Collector(path)
+        self._members: list[Members] = []
+        self._are_operations: bool | None = None
+        self._operations: list[tuple[int | float, int | float, str, _Map]] = []
+        self._time_form = ""
+
+    def add(self, line: int, fields: Any) -> None:
+        """Add what a map describes.
+
+        Raises:
+            HistoryError: it is no map, or a member is missing or wrong.
+        """
+        place = Place(self._path, line)
+        if not isinstance(fields, dict):
+            raise place.error(f"an event is a map, and not {_shown(fields)}")
+        try:
+            if self._are_operations is None:
+                self._are_operations = self._is_operation(self._sorted(fields, place, MEMBERS))
+            found = self._sorted(fields, place, MEMBERS if self._are_operations else OF_EVENTS)
+            if self._are_operations and "start" in found.known:
+                self._keep_operation(found)
+            elif self._are_operations and type(_process(found)) is int:
+                raise found.lacks("start", "the operation has no start")
+            else:
+                self._add_event(found, self._type(found), self._time(found, "time"))
+        except (ValueError, RecursionError) as error:  # of as_json
+            raise place.error(str(error)) from error
+
+    def records(self) -> Records:
+        """Return all events.
+
+        Raises:
+            HistoryError: a member of an operation is wrong.
+        """
+        for start, end, outcome, found in sorted(self._operations, key=lambda each: each[:2]):
+            self._add_operation(found, start, end, outcome)
+        records = self._events.records()
+        records.members = self._members.__getitem__
+        records.has_spans = bool(self._operations)
+        if self._time_form not in ("", NUMBER):  # dates count from the first one
+            timed = records.time != MISSING
+            records.time = np.where(timed, records.time - records.time[timed].min(), MISSING)
+        return records
+
+    def _sorted(self, fields: Mapping[Any, Any], place: Place, known: tuple[str, ...]) -> _Map:
+        """Return the members by their meaning. Null is the same as no member, but for `value` and `observed`."""
+        found = _Map(place)
+        renames = self._renames.members
+        renamed = [(new, _inside(fields, path)) for path, new in self._paths if new]
+        for written, value in fields.items():
+            name = written if written in known else plain_name(written)
+            if name in renames:
+                renamed.append((renames[name], value))
+            elif name not in known:
+                if value is not None and name not in self._harmless:
+                    found.others[name] = value
+            elif (name := _PORCUPINE.get(name, name)) in found.known:
+                raise place.error(f"the event has two members for its {name}", "remove one of them")
+            elif value is not None or name in ("value", "observed", "key"):
+                found.known[name] = value
+        if renamed:
+            self._take_renamed(found, renamed)
+        if found.others:
+            _refuse_misspelt(found)
+        return found
+
+    def _take_renamed(self, found: _Map, renamed: list[tuple[str, Any]]) -> None:
+        """Add the renamed members. A second value is the answer: the first one is what the client gave."""
+        taken: set[str] = set()
+        for new, value in renamed:
+            name = _PORCUPINE.get(new, new)
+            if value is None and name == "value":
+                found.known.setdefault(name, None)
+            if value is None or not name:
+                continue
+            if name == "value" and found.known.get(name) is not None:
+                name = "output"
+            if name in taken and found.known[name] != value:
+                raise found.place.error(f"--rename gives this event two members for its {name}", "rename only one")
+            taken.add(name)
+            found.known[name] = value
+
+    def _is_operation(self, found: _Map) -> bool | None:
+        """Return whether a map is a whole operation; None if it may be an event of the nemesis, which says nothing."""
+        if "start" in found.known:
+            return "type" not in found.known or self._type(found) != "invoke"
+        return None if "process" in found.known and isinstance(_process(found), str) else False
+
+    def _keep_operation(self, found: _Map) -> None:
+        """Keep an operation until all are known. They are added by their start, which orders equal times correctly."""
+        if "type" in found.known:
+            outcome = self._type(found)
+        elif found.others:
+            raise found.lacks("type", "the operation has no type")
+        elif found.known.get("output") is False and self._f(found) not in ANSWERS:
+            raise found.lacks("type", "the operation returned false, and has no type that says whether it failed")
+        else:
+            outcome = "ok" if "end" in found.known and not found.known.get("error") else "info"
+        start = self._time(found, "start")
+        end = self._time(found, "end") if outcome in ("ok", "fail") else start  # an unknown outcome has no end
+        if end is None and outcome == "ok":
+            raise found.lacks("end", "the operation is ok, but has no end")
+        assert start is not None
+        found.known.pop("index", None)  # it numbers the operations, and not their events
+        self._operations.append((start, start if end is None else end, outcome, found))
+
+    def _add_operation(self, found: _Map, start: int | float, end: int | float, outcome: str) -> None:
+        known = found.known
+        f = self._f(found)
+        given = known.get("input", known.get("value"))
+        if "input" not in known and "output" not in known:
+            given = None if f in ANSWERS else _question(given) if f in ("txn", "") else given
+        asked = {name: known[name] for name in ("process", "f", "key") if name in known}
+        try:
+            self._add_event(replace(found, known=asked | {"value": given}), "invoke", start)
+            if outcome != "invoke":
+                self._add_event(found, outcome, end)
+        except (ValueError, RecursionError) as error:
+            raise found.place.error(str(error)) from error
+
+    def _add_event(self, found: _Map, kind: str, time: int | float | None) -> None:
+        known, as_json = found.known, self._as_json
+        value = known.get("value", UNSET)
+        if kind == "invoke" or (self._are_operations and self._f(found) in (*GIVES, "cas")):
+            value = known.get("input", value)
+        else:
+            value = known.get("output", value)
+        members = Members(value is not UNSET, found.others) if found.others else _NO_OTHERS[value is not UNSET]
+        value = None if value is UNSET else as_json(value)
+        f = self._f(found)
+        if isinstance(value, list) and value and all(isinstance(part, list) for part in value):
+            f = f or "txn"  # elle-cli takes transactions without a name, and without a process
+            known.setdefault("process", 0)
+            value = self._renames.parts(value) if f == "txn" else value
+        process = _process(found)
+        if not f and type(process) is int:
+            raise found.lacks("f", "the operation has no name (:f)")
+        self._events.add(
+            found.place.line,
+            process,
+            kind,
+            f,
+            value,
+            key=as_json(known["key"]) if "key" in known else UNSET,
+            observed=as_json(known["observed"]) if "observed" in known else UNSET,
+            error=as_json(known.get("error")),
+            number=_index(found),
+            time=time,
+        )
+        self._members.append(members)
+
+    def _f(self, found: _Map) -> str:
+        return self._renames.operation(_name(found.known.get("f", ""), found.place))
+
+    def _type(self, found: _Map) -> str:
+        if "type" not in found.known:
+            raise found.lacks("type")
+        written = found.known["type"]
+        return self._renames.type(str(written) if type(written) is bool else _name(written, found.place))
+
+    def _time(self, found: _Map, member: str) -> int | float | None:
+        if (written := found.known.get(member)) is None:
+            return None
+        if (read := read_time(written)) is None:
+            hint = "write times as numbers, or like 2025-01-31T23:59:59.123456Z"
+            raise found.place.error(f"the {member} is {_shown(written)} and neither a number nor an ISO date", hint)
+        time, form = read
+        if form != (self._time_form or form):
+            reason = f"the {member} is {form}, but the times before it are each {self._time_form}"
+            raise found.place.error(reason, "write all times in one form")
+        self._time_form = form
+        return time
+
+
+def _question(parts: Any) -> Any:
+    """Return a transaction without what it read."""
+    if not isinstance(parts, list | tuple):
+        return parts
+    return [[*part[:2], None] if _is_read(part) else part for part in parts]
+
+
+def _is_read(part: Any) -> bool:
+    return isinstance(part, list | tuple) and len(part) == 3 and plain_name(part[0]) in ("r", "read")
+
+
+def _inside(fields: Any, path: list[str]) -> Any:
+    """Return the member at a path through nested maps; None if there is none."""
+    for name in path:
+        members = fields.items() if isinstance(fields, dict) else ()
+        fields = next((value for written, value in members if plain_name(written) == name), None)
+    return fields
+
+
+def _refuse_misspelt(found: _Map) -> None:
+    """Refuse a member such as "vclue" in place of `value`. Without its value, a read would look like a read of null."""
+    for name in found.others:
+        if (meant := _meant(name)) and meant not in found.known:
+            raise found.place.error(
+                f'unknown member "{name}": is it meant to be "{meant}"?', rename_hint([name], meant)
+            )
+
+
+@lru_cache(maxsize=256)
+def _meant(name: str) -> str:
+    return next(iter(get_close_matches(name[:_SHOWN_CHARS_MAX], ("key", "value"), cutoff=_ALIKE)), "")
+
+
+def _process(found: _Map) -> int | str:
+    if (value := found.known.get("process")) is None:
+        raise found.lacks("process")
+    if type(value) is int and 0 <= value < _INTEGER_MAX:
+        return value
+    if type(value) is int and value > 0:
+        raise found.place.error("the number of a process needs more than 64 bits", "number the clients from 0")
+    if isinstance(value, Keyword | Symbol):
+        return str(to_json(value))
+    if isinstance(value, str):
+        return int(value) if _DIGITS.fullmatch(value) else value
+    reason = f"the process is {_shown(value)}; clients have integers, and only the nemesis and nodes have names"
+    raise found.place.error(reason)
+
+
+def _name(value: Any, place: Place) -> str:
+    if type(value) is Keyword or type(value) is Symbol:
+        return str(value.name)
+    if type(value) is str:
+        return value
+    if type(value) is int:  # the number of an enumeration, for --rename
+        return str(value)
+    raise place.error(f"{_shown(value)} is not a name")
+
+
+def _index(found: _Map) -> int | None:
+    value = found.known.get("index")
+    if value is None or (type(value) is int and -_INTEGER_MAX < value < _INTEGER_MAX):
+        return value
+    if type(value) is str and _DIGITS.fullmatch(value):
+        return int(value)
+    raise found.place.error(f"the index is {_shown(value)} and not an integer")
+
+
+def _shown(value: Any) -> str:
+    return cut(json.dumps(to_json(value), ensure_ascii=False), _SHOWN_CHARS_MAX)

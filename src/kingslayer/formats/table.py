@@ -1,0 +1,167 @@
+"""Reads CSV: a table with the members of events as its columns, as databases and spreadsheets save it."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import csv
+import io
+import re
+import warnings
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from kingslayer.errors import HistoryError
+from kingslayer.formats import edn
+from kingslayer.formats.json_values import DECODER, checked
+from kingslayer.formats.maps import Maps
+from kingslayer.formats.names import MEMBERS, NO_RENAMES, Renames, plain
+from kingslayer.formats.reading import Reading
+from kingslayer.formats.records import Place, Records
+from kingslayer.formats.text import Text
+from kingslayer.formats.values import to_json
+from kingslayer.limits import EVENT_BYTES_MAX
+
+CSV: Final = "csv"
+
+_DELIMITERS: Final = ",;\t|"
+_TITLE_LINES_MAX: Final = 50
+_WORDS: Final = {"": None, "null": None, "nil": None, "none": None, "\\n": None, "true": True, "false": False}
+_NO_ROW: Final = re.compile(r"#.*|\(\d+ rows?\)|[-+=|: ]+|\x1a", re.DOTALL)  # a comment, or what psql draws
+_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,2})?")
+_DECIMAL_COMMA: Final = re.compile(r"-?[0-9]+,[0-9]+(?:[eE][+-]?[0-9]+)?")
+_GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
+_SQL_ARRAY: Final = re.compile(r"\{[^{}:]+\}")
+_NAMES: Final = ("type", "f", "error")
+_TIMES: Final = ("time", "start", "end", "call", "return")
+
+
+class Header(NamedTuple):
+    """The row that names the columns.
+
+    Attributes:
+        known: how many of its cells are names of members.
+        line: its place, from 0.
+        delimiter: between its cells.
+    """
+
+    known: int
+    line: int
+    delimiter: str
+
+
+def find_header(head: str, renames: Renames = NO_RENAMES) -> Header:
+    """Return the first line near the beginning of a text that names the most members. Titles may stand above it."""
+    names = {*MEMBERS, *renames.members}
+    lines = enumerate(head.split("\n", _TITLE_LINES_MAX)[:_TITLE_LINES_MAX])
+    found = (
+        Header(len(names & {plain(cell.strip().strip('"')) for cell in line.split(delimiter)}), at, delimiter)
+        for at, line in lines
+        for delimiter in _DELIMITERS
+    )
+    return max(found, key=lambda header: header.known)
+
+
+def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Reading]:
+    """Return the events of a table. A cell holds JSON, EDN, or plain text; an empty one is null.
+
+    Args:
+        file: the table.
+        renames: what the user renamed.
+        texts: the values are text, even those that look like numbers.
+
+    Raises:
+        HistoryError: a row does not fit the header, or is not an event.
+    """
+    header = find_header(file.head, renames)
+    rows = _rows(file, header)
+    line, cells = next(rows, (1, []))
+    names = [plain(cell) or f"column {number}" for number, cell in enumerate(cells, 1)]
+    if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
+        raise Place(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
+    columns = [_Column(renames.members.get(name, name), header.delimiter, texts) for name in names]
+    width, titles = max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0), cells
+    maps = Maps(file.path, renames, checked)
+    for line, cells in rows:
+        if cells == titles:  # joined files
+            continue
+        if len(cells) < width or "".join(cells[width:]).strip():
+            reason = f"this row has {len(cells)} cells, but the header has {width}"
+            hint = f"a cell that contains {header.delimiter!r} needs quotation marks; or is the file cut off?"
+            raise Place(file.path, line).error(reason, hint)
+        maps.add(line, {name: column[cell] for name, column, cell in zip(names, columns, cells, strict=False)})
+    for column in columns:
+        if cell := column.doubtful():
+            reason = f"{file.path}: the {column.member} {cell} may have decimals, or a separator of thousands"
+            raise HistoryError(reason, "save the table without separators of thousands, or with more decimals")
+    return maps.records(), Reading()
+
+
+def _rows(file: Text, header: Header) -> Iterator[tuple[int, list[str]]]:
+    """Yield the header and each row below it that is not empty, with the number of its first line."""
+    try:
+        text = file.text
+    except HistoryError:  # Excel saves in the code page of Windows. Different bytes stay different characters.
+        text = file.data.decode("latin-1")
+    lines = io.StringIO(text.split("\n", header.line)[-1], newline="")
+    reader = csv.reader(lines, delimiter=header.delimiter, skipinitialspace=True, strict=True)
+    csv.field_size_limit(max(csv.field_size_limit(), EVENT_BYTES_MAX))
+    line = header.line + 1
+    try:
+        for cells in reader:
+            filled = [cell for cell in cells if cell.strip()]
+            if filled and not (len(filled) == 1 and _NO_ROW.fullmatch(filled[0].strip())):
+                yield line, cells
+            line = header.line + reader.line_num + 1
+    except csv.Error as error:
+        raise Place(file.path, line).error(f"not CSV: {error}", "is a quotation mark missing?") from error
+
+
+class _Column(dict[str, Any]):
+    """The values of the cells of one column. Each spelling is read once."""
+
+    def __init__(self, member: str, delimiter: str, texts: bool) -> None:
+        self.member = member
+        self._has_decimal_comma = delimiter != ","
+        self._is_text = texts and member in ("value", "input", "output")
+
+    def __missing__(self, cell: str) -> Any:
+        value = self[cell] = cell if self._is_text else self._read(cell.strip())
+        return value
+
+    def _read(self, text: str) -> Any:
+        if self.member in _NAMES:
+            return None if text in ("", "NULL", "\\N") else text
+        if text.lower() in _WORDS:
+            return _WORDS[text.lower()]
+        if self._has_decimal_comma and _DECIMAL_COMMA.fullmatch(text):
+            text = text.replace(",", ".")
+        if self.member in ("process", "index"):
+            text = text.removesuffix(".0")  # pandas writes integers so if a cell of the column is empty
+        if _SQL_ARRAY.fullmatch(text):
+            return [self._read(item.strip()) for item in text[1:-1].split(",")]
+        return _value(text) if text[0] in '[{("#' or _NUMBER.fullmatch(text) else text
+
+    def doubtful(self) -> str:
+        """Return a time such as 1,234 if the column also has times such as 999, and no other decimals; else ""."""
+        if self.member not in _TIMES or not self._has_decimal_comma:
+            return ""
+        fractions = [cell.strip() for cell, value in self.items() if type(value) is float]
+        has_integers = any(type(value) is int and value for value in self.values())
+        return fractions[0] if fractions and has_integers and all(map(_GROUPED.fullmatch, fractions)) else ""
+
+
+def _value(text: str) -> Any:
+    """Return what a cell says in JSON, Python or EDN; the text itself if it is none of them."""
+    with contextlib.suppress(ValueError, RecursionError):
+        return DECODER.decode(text)
+    with (
+        contextlib.suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError),
+        warnings.catch_warnings(),
+    ):
+        warnings.simplefilter("error")
+        if "," in text or "'" in text:  # else [1 -2] would be a subtraction
+            return to_json(ast.literal_eval(text))
+    with contextlib.suppress(ValueError):
+        return to_json(edn.read(text))
+    return text

@@ -1,0 +1,208 @@
+"""Refuses a file in which an unknown member seems to hold the values, the keys or the times.
+
+A missing member reads as null. That would let stale reads pass, merge all keys into one, or order the events by their
+lines. Other unknown members are harmless, and the result names them. A large file is judged by a sample of its events.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer._kernels.edn_scan import MISSING
+from kingslayer.columns import NEVER, NULL, OK
+from kingslayer.errors import HistoryError
+from kingslayer.formats.records import Records
+from kingslayer.formats.times import read_time
+from kingslayer.limits import cut
+from kingslayer.op import ANSWERS, GIVES
+from kingslayer.quoting import command_line
+
+HARMLESS: Final = ("node", "op-index", "exception", "final?")
+"""Members that kingslayer, Jepsen and Knossos write, and that no model reads."""
+
+_SAMPLE: Final = 100
+_KEY_SAMPLE: Final = 2_000
+_WORDS: Final = re.compile(r"[^\W\d_]+")
+_LIKE: Final = {
+    "value": ("value", "val", "v", "data", "result", "output", "input", "arg", "args", "ret", "response", "payload"),
+    "key": ("key", "keys", "k", "register", "reg", "object", "obj", "path", "item", "row", "resource", "var", "lock"),
+    "time": ("time", "timestamp", "ts", "t", "at", "ns", "clock", "wall", "when", "date"),
+    "process": ("process", "client", "clientid", "thread", "worker", "pid", "proc", "session"),
+    "type": ("type", "status", "outcome", "kind", "event", "phase", "ok", "success"),
+    "f": ("op", "operation", "function", "fn", "method", "command", "cmd", "action"),
+}
+"""By member: words that other tools use for it."""
+
+_NO_KEY: Final = {
+    *_LIKE["process"], *_LIKE["time"], "host", "hostname", "server", "node", "replica", "endpoint", "addr", "address",
+    "region", "zone", "seq", "attempt", "retry", "retries", "term", "leader", "level", "latency", "duration", "note",
+    "notes", "comment", "msg", "message", "phase", "trace", "request", "version", "revision", "consistency", "timeout",
+}  # fmt: skip
+"""Words in the names of members that say who asked, where and how, and not what about."""
+
+Rows = NDArray[np.int64]
+
+
+def rename_hint(names: Sequence[str], member: str) -> str:
+    """Return how to rename the most likely of some unknown members, or to ignore it."""
+    name = _likeliest(names, member)
+    rename, ignore = (command_line(["--rename", f"{name}={new}"]) for new in (member, ""))
+    return f'if "{name}" is the {member}, add {rename}; if it does not matter, add {ignore}'
+
+
+def refuse_other_times(records: Records, order: Rows) -> None:
+    """Check that no unknown member has times that contradict the order of a file without times.
+
+    Args:
+        records: of the file.
+        order: its rows in the order of the events.
+
+    Raises:
+        HistoryError: one has.
+    """
+    rows = order[records.process[order] >= 0]
+    if not len(rows) or np.any(records.time[rows] != MISSING):
+        return
+    is_numbered = bool(np.all(records.number != MISSING))
+    for name, value in records.members(int(rows[0])).others.items():
+        first = read_time(value)
+        if first is None or (is_numbered and not _is_like(name, "time")):
+            continue
+        times = [read_time(records.members(row).others.get(name)) for row in rows.tolist()]
+        known = [time[0] for time in times if time is not None]
+        back = next((at for at, (one, two) in enumerate(pairwise(known), 1) if two < one), None)
+        if back is None or len(known) < len(times):
+            continue
+        if _is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):
+            raise _instead(records, int(rows[back]), "no event has a time", [name], "time")
+
+
+def _grows_in_each_process(processes: list[int], times: list[int | float]) -> bool:
+    """Return whether numbers behave like times: they grow from most events of a process to its next one."""
+    last: dict[int, int | float] = {}
+    steps = []
+    for process, time in zip(processes, times, strict=True):
+        steps += [time - last[process]] if process in last else []
+        last[process] = time
+    return min(steps, default=0) >= 0 and 2 * sum(step > 0 for step in steps) > len(steps)
+
+
+def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> None:
+    """Check that no unknown member has what operations gave, or what they read.
+
+    Args:
+        records: of the file.
+        invoked, completed: rows of the operations; `completed` is NEVER for an operation without a completion.
+
+    Raises:
+        HistoryError: one seems to have.
+    """
+    ok = (completed != NEVER) & (records.type[completed] == OK)
+    asked, told = records.value[invoked], np.where(ok, records.value[completed], NULL)
+    for code, f in enumerate(records.fs):
+        if f in (*GIVES, "cas", "txn", "transfer", "send"):
+            named = records.f[invoked] == code
+            empty = (asked == NULL) & (told == NULL)
+            _refuse_values(records, f"the {f}", invoked[named & empty], invoked[named & ~empty], invoked[:0])
+        if f in (*ANSWERS, "txn"):
+            named = ok & (records.f[invoked] == code)
+            empty = named & ((told == NULL) | (told == asked))
+            _refuse_values(records, f"the ok {f}", completed[empty], completed[named & ~empty], invoked[empty])
+
+
+def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, before: Rows) -> None:
+    """Raise an error if the events that say nothing have a member that the others of their kind lack.
+
+    Args:
+        records: of the file.
+        what: the kind of the events, in words.
+        empty, filled: rows of the events without a value, and with one.
+        before: for each row in `empty` its invocation; none if these are invocations.
+    """
+    usual: set[str] | None = None
+    for at in _spread(len(empty), _SAMPLE):
+        has_value, others = records.members(int(empty[at]))
+        if not others or (has_value and len(filled)):
+            continue
+        if usual is None:
+            usual = _other_names(records, filled[_spread(len(filled), _SAMPLE)].tolist())
+        names = [name for name in others if name not in usual]
+        if has_value:  # a null that is written out may be true, so only a name can speak against it
+            asked = records.members(int(before[at])).others if len(before) else {}
+            is_new = {name: bool(len(before)) and name not in asked and not _has(name, _NO_KEY) for name in names}
+            names = [name for name in names if _is_like(name, "value") or is_new[name]]
+        if names:
+            raise _instead(records, int(empty[at]), f"{what} has no value", names, "value")
+
+
+def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> None:
+    """Check that no unknown member has the keys of a file without keys.
+
+    A key is the same in both events of an operation, differs between operations, and comes again.
+
+    Args:
+        records: of the file.
+        invoked, completed, keys: the operations.
+
+    Raises:
+        HistoryError: one seems to have.
+    """
+    keyless = np.flatnonzero(keys == NULL)
+    if not len(keyless) or "txn" in records.fs:
+        return
+    first = int(invoked[keyless[0]])
+    names = [name for name in records.members(first).others if _is_like(name, "key") or not _has(name, _NO_KEY)]
+    if len(keyless) < len(keys) and names:  # a member that the operations with a key have, too, is not the key
+        usual = _other_names(records, invoked[keys != NULL][:_SAMPLE].tolist())
+        names = [name for name in names if name not in usual]
+    if not names:
+        return
+    by_line = keyless[np.argsort(invoked[keyless])]
+    sample = np.union1d(by_line[:_KEY_SAMPLE], by_line[_spread(len(by_line), _KEY_SAMPLE)])
+    asked = [records.members(row).others for row in invoked[sample].tolist()]
+    told = [{} if row == NEVER else records.members(row).others for row in completed[sample].tolist()]
+    for name in names:
+        values = [others.get(name) for others in asked]
+        if None in values or any(others.get(name, value) != value for others, value in zip(told, values, strict=True)):
+            continue
+        different = len({repr(value) for value in values})
+        if (different > 1 or len(keyless) < len(keys)) and (different < len(values) or _is_like(name, "key")):
+            raise _instead(records, first, "the operation has no key", [name], "key")
+
+
+def ignored(records: Records) -> list[str]:
+    """Return a remark that names the unknown members at the beginning of a file, if there are any."""
+    names = sorted(_other_names(records, np.flatnonzero(records.process >= 0)[:_SAMPLE].tolist()))
+    return [f"unknown members were ignored: {cut(', '.join(names))}"] if names else []
+
+
+def _instead(records: Records, row: int, reason: str, names: Sequence[str], member: str) -> HistoryError:
+    reason += f', but there is the unknown member "{cut(_likeliest(names, member))}"'
+    return records.place(row).error(reason, rename_hint(names, member))
+
+
+def _other_names(records: Records, rows: Iterable[int]) -> set[str]:
+    return {name for row in rows for name in records.members(row).others}
+
+
+def _spread(count: int, most: int) -> list[int]:
+    """Return up to about `most` places from 0 on, at equal distances."""
+    return list(range(0, count, count // most + 1))
+
+
+def _likeliest(names: Sequence[str], member: str) -> str:
+    return next((name for name in names if _is_like(name, member)), names[0])
+
+
+def _is_like(name: str, member: str) -> bool:
+    return _has(name, _LIKE.get(member, (member,)))
+
+
+def _has(name: str, words: Iterable[Any]) -> bool:
+    return not set(_WORDS.findall(name)).isdisjoint(words)
