@@ -73,7 +73,7 @@ class Family:
         if self.needs and not isinstance(system, self.needs):
             return f"{system.name} cannot do it"
         if self.needs_next_version and isinstance(system, HasUpgrades) and not system.next_version:
-            return f"{system.version} is the newest version, and the run must start with an older one"
+            return f"{system.version} has no known next version: start with an older one, or name one with --upgrade-to"
         return ""
 
     def plan(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:

@@ -58,4 +58,6 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         config = replace(config, interval_s=workloads.interval_s(config.workload))
     if "nodes" not in values and config.hosts:
         config = replace(config, nodes=len(read_hosts(config.hosts)))
+    if config.upgrade_to and not config.schedule and not any(name.endswith(".toml") for name in config.nemesis):
+        config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))
     return config

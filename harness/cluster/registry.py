@@ -97,8 +97,25 @@ def is_simulated(config: RunConfig) -> bool:
         return False
     if config.backend:
         return backend_name(config.backend) == SIMULATED
-    backends = make_system(config.system, config.version, {"seed": config.seed} | config.options).backends
+    backends = system_of(config).backends
     return [*map(backend_name, backends)][:1] == [SIMULATED]
+
+
+def system_of(config: RunConfig) -> Any:
+    """Return a new object of a run's system, with its seed, its options, and the user's build if there is one.
+
+    Raises:
+        UsageError: as `make_system`; or the system would ignore the build.
+    """
+    found = find_system(config.system)
+    builds = {key: value for key in ("binary", "image", "upgrade_to") if (value := getattr(config, key))}
+    if config.binary and config.image:
+        raise UsageError("--binary and --image both name the server", "give one of them")
+    for key in builds:
+        if not hasattr(found, "can_upgrade_to" if key == "upgrade_to" else "program"):
+            what = f"{config.system} cannot use --{key.replace('_', '-')}"
+            raise UsageError(what, "leave it out: it is for the shipped servers, such as etcd")
+    return make_system(config.system, config.version, {"seed": config.seed} | config.options | builds)
 
 
 def find_backend(name: str) -> BackendFactory:

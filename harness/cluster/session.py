@@ -17,7 +17,7 @@ from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.open_files import allow_open_files
-from kingslayer.harness.cluster.registry import choose_backend, find_system, make_system
+from kingslayer.harness.cluster.registry import choose_backend, find_system, system_of
 from kingslayer.harness.cluster.team_facets import facet_factory
 from kingslayer.harness.run.runner import Observer, Result, Run
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
@@ -54,8 +54,7 @@ class Session:
         if config.nodes < 1:
             raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
         allow_open_files(config)
-        options = {"seed": config.seed} | config.options
-        system = _conforming(make_system(config.system, config.version, options), config.system)
+        system = _conforming(system_of(config), config.system)
         backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)
         if not (config.rate or getattr(system, "has_programs", True)):
             what = f"--rate 0 would never end, because the operations of {system.name} take no virtual time"

@@ -11,11 +11,13 @@ from collections.abc import Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
+
 from kingslayer import nemesis, workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
-from kingslayer.harness.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.cluster.session import Session, check_bug, check_facets, check_options
 from kingslayer.harness.run.runner import Observer, Result, Run
 from kingslayer.harness.signals.interrupt import alarms_end, all_end, may_block_s, stopped_by_signals
@@ -173,7 +175,7 @@ class StandingCluster:
 
     def _renew(self, config: RunConfig, options: Mapping[str, Any]) -> None:
         """Replace the System object, which may hold state of the last boot, by one with these options."""
-        system = make_system(config.system, config.version, {"seed": config.seed, **options})
+        system = system_of(msgspec.structs.replace(config, options=dict(options)))
         nodes = self.nodes
         self._cluster = Cluster(self.backend, system, self._cluster.names)
         self._cluster.nodes, self._cluster.parts = nodes, self._parts

@@ -209,6 +209,7 @@ class Run:
                 "kernel": platform.release(),
                 "backend": cluster.backend.describe(),
                 cluster.system.name: cluster.system.version,
+                **getattr(cluster.system, "builds", {}),
             },
             settings=getattr(cluster.system, "drawn", {}),
             schedule=self.schedule,

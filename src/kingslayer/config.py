@@ -89,6 +89,23 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             is_path=True,
         ),
     ] = ""
+    binary: Annotated[
+        str,
+        Option("Your own build of the system's server, in place of a release.", "FILE", of_cluster=True, is_path=True),
+    ] = ""
+    image: Annotated[
+        str,
+        Option("An image in your Docker engine with your own build of the system's server.", "NAME", of_cluster=True),
+    ] = ""
+    upgrade_to: Annotated[
+        str,
+        Option(
+            "The release, binary or image to which the fault upgrade changes the nodes. It adds that fault.",
+            "VERSION|FILE|IMAGE",
+            of_cluster=True,
+            is_path=True,
+        ),
+    ] = ""
     client_processes: Annotated[
         int, Option("Number of separate processes that hold the clients. By default none.", least=0, most=99)
     ] = 0

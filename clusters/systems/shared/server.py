@@ -90,7 +90,7 @@ class ServerSystem(ABC):
             self.build.version if self.build else version, self.versions, self.oldest, self.title
         )
         if self.build:
-            self.backends = [name for name in self.backends if name != "memory"]
+            self.backends = [name for name in self.backends if name != "simulated"]
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
         random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
         tunable = self.tunable if self.chosen.get("settings") == "random" else {}

@@ -19,7 +19,7 @@ from kingslayer.errors import UsageError
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.children import combination
 from kingslayer.harness.cluster.configure import read_options
-from kingslayer.harness.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import system_of
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.option import Option
 
@@ -111,7 +111,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
     values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
     for config in campaign.plan(runs.systems, runs.workloads, faults, 1, values):
-        yield replace(config, version=make_system(config.system, config.version, config.options).version)
+        yield replace(config, version=system_of(config).version)
 
 
 def _as_typed(option: Option, value: Any, folder: Path) -> Any:
