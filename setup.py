@@ -5,13 +5,14 @@ An editable installation leaves them plain. `python setup.py build_ext --inplace
 KINGSLAYER_REQUIRE_NATIVE=1   fail if a kernel does not compile (CI)
 KINGSLAYER_CHECKED_KERNELS=1  check bounds, and divide integers as Python does: for tests, about a quarter slower
 
-Everything else about the package is in pyproject.toml.
+It also writes kingslayer.pth. Everything else about the package is in pyproject.toml.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import runpy
 import shutil
 import sys
 import sysconfig
@@ -21,11 +22,22 @@ from pathlib import Path
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
 FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
 CHECKED = os.environ.get("KINGSLAYER_CHECKED_KERNELS") == "1"
+START_UP = (
+    'import sys; sys.meta_path.append(type("OldPackagesOfKingslayer", (), {{"is_kingslayers": True, "find_spec": '
+    'staticmethod(lambda name, *rest: __import__("kingslayer").forwarding.FINDER.find_spec(name, *rest) '
+    "if name in {names} else None)}}))\n"
+)
+"""The line of kingslayer.pth, which Python runs when it starts. It lets `import checkers` reach kingslayer.forwarding.
+
+It imports nothing until such a name is missing everywhere else. Modules of these names would not do: they would
+shadow a user's package that has no __init__.py.
+"""
 
 
 def kernels() -> Iterator[Path]:
@@ -81,9 +93,21 @@ class CompileKernels(build_ext):
         super().run()
 
 
+class AddStartUp(build_py):
+    """Adds kingslayer.pth to a wheel, and to an editable installation."""
+
+    def run(self) -> None:
+        """Copy the sources, and write the file."""
+        super().run()
+        modules = runpy.run_path(str(ROOT / "src/kingslayer/old_names.py"))["MODULES"]
+        folder = Path(self.get_finalized_command("install").install_lib if self.editable_mode else self.build_lib)
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "kingslayer.pth").write_text(START_UP.format(names=[name for name in modules if "." not in name]))
+
+
 if __name__ == "__main__":
     setup(
-        cmdclass={"build_ext": CompileKernels},
+        cmdclass={"build_ext": CompileKernels, "build_py": AddStartUp},
         ext_modules=[
             Extension(
                 ".".join(source.with_suffix("").parts[1:]),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from kingslayer import forwarding
 from kingslayer.checkers._kernels.forward import COMPILED
 from kingslayer.checkers.every_run.divergence import Divergence
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
@@ -94,3 +95,5 @@ __all__ = [
     "of_every_run",
     "semaphore",
 ]
+
+forwarding.restore(__name__)

@@ -63,10 +63,10 @@ def package_files() -> set[str]:
 
 
 def test_the_wheel_holds_one_package(built: Built) -> None:
-    """A wheel has `kingslayer/` and its metadata, and no other importable name."""
+    """A wheel has `kingslayer/`, its metadata and the file for old names, and no other importable name."""
     names = set(zipfile.ZipFile(built.wheel).namelist())
     metadata = {name for name in names if ".dist-info/" in name}
-    assert names - metadata == package_files()
+    assert names - metadata == package_files() | {"kingslayer.pth"}
     assert {"LICENSE", "entry_points.txt", "METADATA"} <= {Path(name).name for name in metadata}
 
 
@@ -132,3 +132,35 @@ def test_it_works_beside_packages_of_the_same_names(project: Path, argv: list[st
     done = subprocess.run(command, cwd=project, env=env, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stdout + done.stderr
     assert said in done.stdout, done.stdout + done.stderr
+
+
+OLD_IMPORTS = """
+import sys
+assert "kingslayer" not in sys.modules
+import reports.mine
+from checkers import Linearizable
+import harness.history
+import kingslayer.checkers
+assert Linearizable is kingslayer.checkers.Linearizable and harness.history is sys.modules["kingslayer.history"]
+try:
+    import reports.html
+except ModuleNotFoundError:
+    print("reports is", reports.mine.whose)
+"""
+
+
+@pytest.mark.parametrize("editable", [False, True], ids=["wheel", "editable"])
+def test_old_packages_are_a_last_resort(built: Built, project: Path, editable: bool, tmp_path: Path) -> None:
+    """`import checkers` needs no `import kingslayer` first, and a user's folder without __init__.py stays theirs."""
+    python = project / ".venv/bin/python"
+    if editable:
+        venv.create(tmp_path / ".venv", symlinks=True)
+        python, (packages,) = tmp_path / ".venv/bin/python", tmp_path.glob(".venv/lib/python*/site-packages")
+        (packages / "libraries.pth").write_text(str(Path(pytest.__file__).parents[1]))
+        options = ["--quiet", "--no-deps", "--no-index", "--no-build-isolation", "--ignore-installed", "--editable"]
+        subprocess.run([python, "-m", "pip", "install", *options, built.wheel.parents[1] / "tree"], check=True)
+    (tmp_path / "reports").mkdir()
+    (tmp_path / "reports/mine.py").write_text('whose = "the user\'s"')
+    done = subprocess.run([python, "-c", OLD_IMPORTS], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.stdout == "reports is the user's\n", done.stderr
+    assert "DeprecationWarning: checkers is deprecated: use kingslayer.checkers" in done.stderr

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from kingslayer import forwarding
 from kingslayer.errors import UsageError
 from kingslayer.workloads.append import AppendWorkload
 from kingslayer.workloads.election import ElectionWorkload
@@ -72,3 +73,5 @@ def fitting(facets: Collection[str]) -> list[str]:
 
 
 __all__ = ["WORKLOADS", "Workload", "WorkloadFactory", "find", "fitting"]
+
+forwarding.restore(__name__)

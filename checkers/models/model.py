@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
+from kingslayer import forwarding
 from kingslayer.errors import HistoryError
 from kingslayer.op import Op
 
@@ -115,3 +116,6 @@ def unreadable(op: Op, expected: str) -> HistoryError:
     """Return the error that says that the value of an event is not what a model expects, such as "a list"."""
     message = f"event {op.index}: the value of {op.f} is {json.dumps(op.value)}, not {expected}"
     return HistoryError(message, "docs/reference-models.md shows the values of each model's operations")
+
+
+forwarding.restore(__name__)

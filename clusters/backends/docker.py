@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, TypeVar
 
+from kingslayer import forwarding
 from kingslayer.clusters.backends import engine, engine_runs, leftovers, subnets
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.carrier import AgentGone, Carrier
@@ -141,3 +142,6 @@ def node_options(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
         *(DISK_OPTIONS if "disk" in parts else []),
         *(MOUNT_OPTIONS if "SYS_ADMIN" in capabilities else []),
     ]
+
+
+forwarding.restore(__name__)

@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from kingslayer import forwarding
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.nodes import Node, Root, ServerEnd, missing_parts
@@ -246,3 +247,6 @@ class MemoryBackend:
 
     def new_loop(self, seed: int) -> asyncio.AbstractEventLoop:
         return SimulatedLoop(seed)
+
+
+forwarding.restore(__name__)

@@ -16,6 +16,7 @@ import sys
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from kingslayer import forwarding
 from kingslayer.clusters.backends import leftovers, namespaces, subnets
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.carrier import Carrier
@@ -126,3 +127,6 @@ def link(script: str, *prefix: str) -> None:
         namespaces.tool([*prefix, "ip", "-batch", "-"], script)
     except namespaces.StepFailed as error:
         raise ClusterError(f"the nodes cannot be linked: {error.reason}", error.remedy) from None
+
+
+forwarding.restore(__name__)

@@ -10,6 +10,7 @@ from typing import Any, Self, get_type_hints
 
 import msgspec
 
+from kingslayer import forwarding
 from kingslayer.clusters.backends.carrier import Carrier
 from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.errors import ClusterError, UsageError
@@ -168,3 +169,6 @@ def check_cluster(names: Sequence[str], paths: Sequence[Path]) -> None:
             raise ClusterError(
                 f"{path} does not exist on this host", "a system's install() must return absolute paths that exist"
             )
+
+
+forwarding.restore(__name__)

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from kingslayer import nemesis, workloads
+from kingslayer import forwarding, nemesis, workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
@@ -179,3 +179,6 @@ class StandingCluster:
         nodes = self.nodes
         self._cluster = Cluster(self.backend, system, self._cluster.names)
         self._cluster.nodes, self._cluster.parts = nodes, self._parts
+
+
+forwarding.restore(__name__)

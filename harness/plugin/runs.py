@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from kingslayer import workloads
+from kingslayer import forwarding, workloads
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
 from kingslayer.harness.batch import search
@@ -199,3 +199,6 @@ def without_group(item: pytest.Item) -> str:
     marks = item.iter_markers("xdist_group")
     groups = {str(mark.args[0] if mark.args else mark.kwargs.get("name", "default")) for mark in marks}
     return item.nodeid.removesuffix("@" + "_".join(sorted(groups)))
+
+
+forwarding.restore(__name__)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from kingslayer import forwarding
+from kingslayer import forwarding, old_names
 from kingslayer.release import VERSION as __version__  # noqa: F401, N811
 
 if TYPE_CHECKING:
@@ -112,6 +112,8 @@ __all__ = [
 
 def __getattr__(name: str) -> Any:
     """Load a public name when it is first used."""
+    if f"{__name__}:{name}" in old_names.NAMES:
+        return forwarding.old_name(__name__, name)
     if name not in _HOMES:
         raise AttributeError(f"kingslayer has no {name!r}; choose one of {', '.join(__all__)}")
     value = globals()[name] = getattr(import_module(_HOMES[name]), name)

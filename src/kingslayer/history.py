@@ -16,6 +16,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
+from kingslayer import forwarding
 from kingslayer._kernels.scan import COMPILED
 from kingslayer.columns import FAIL, INFO, NEVER, OK, Columns, pair
 from kingslayer.effects import Effect, effects_by_name
@@ -404,3 +405,5 @@ __all__ = [
     "FAIL", "INFO", "NEVER", "NEVER_COMPLETES", "OK", "Columns", "FaultWindow", "History", "HistoryWarning", "Missed",
     "Operation",
 ]  # fmt: skip
+
+forwarding.restore(__name__)

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from kingslayer import forwarding
 from kingslayer.parts import PARTS, Parts
 
 
@@ -145,3 +146,6 @@ def node_named(text: str | None, nodes: Iterable[Node]) -> str | None:
     """Return the name of the node that a text names: `n2`, `10.0.0.2`, `10.0.0.2:7000` or a URL. None if it is none."""
     host = re.sub(r"^\w+://|(:\d+)?(/.*)?$", "", text or "")
     return next((node.name for node in nodes if host in (node.name, node.ip)), None)
+
+
+forwarding.restore(__name__)

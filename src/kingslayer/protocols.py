@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
+from kingslayer import forwarding
 from kingslayer.capabilities import (
     CanBeDamaged,
     HasAdministration,
@@ -279,3 +280,5 @@ __all__ = [
     "System",
     "Unavailable",
 ]  # fmt: skip
+
+forwarding.restore(__name__)

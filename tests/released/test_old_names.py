@@ -1,12 +1,21 @@
 """The names of earlier releases work, warn, and mean the very objects of today."""
 
+import asyncio
 import importlib
 import subprocess
 import sys
+from pkgutil import resolve_name
 
 import pytest
 
-from kingslayer.old_names import MODULES, NAMES
+import kingslayer
+from kingslayer import checkers
+from kingslayer.clusters.backends.in_process import MemoryBackend
+from kingslayer.forwarding import module_today
+from kingslayer.harness import old_calls
+from kingslayer.old_names import ARGUMENTS, IMPLEMENTATIONS, MODULES, NAMES, Adapted
+from kingslayer.parts import PARTS
+from tests.source import ROOT
 
 
 def python(*argv, cwd=None):
@@ -16,25 +25,42 @@ def python(*argv, cwd=None):
     return done.stdout + done.stderr
 
 
-@pytest.mark.parametrize(("old", "new"), MODULES.items(), ids=list(MODULES))
-def test_an_old_module_is_todays(old, new):
+@pytest.fixture(autouse=True)
+def _forget_old_modules():
+    """Let each test import old modules anew, and leave none behind."""
+    yield
+    for name in [name for name in sys.modules if module_today(name)]:
+        del sys.modules[name]
+
+
+@pytest.mark.parametrize("old", MODULES)
+def test_an_old_module_is_todays(old):
     """An old module warns with its new name, and holds the objects of today's module."""
     sys.modules.pop(old, None)
     with pytest.warns(DeprecationWarning, match="is deprecated") as warned:
         module = importlib.import_module(old)
-    assert f"{old} is deprecated: use {new}" in [str(each.message) for each in warned]
-    today = importlib.import_module(new)
-    assert all(getattr(module, name) is value for name, value in vars(today).items() if not name.startswith("__"))
+    assert f"{old} is deprecated: use {module_today(old)}" in [str(each.message) for each in warned]
+    today = vars(importlib.import_module(module_today(old)))
+    names = [name for name in today if not name.startswith("__") and f"{old}.{name}" not in MODULES]
+    assert [name for name in names if getattr(module, name) is not today[name]] == []
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-@pytest.mark.parametrize("old", NAMES)
+@pytest.mark.parametrize("old", [*NAMES, *ARGUMENTS])
 def test_an_old_name_is_there(old):
-    """Each row of the table of names leads somewhere."""
-    home, _, path = old.partition(":")
-    value = importlib.import_module(home)
-    for name in path.split("."):
-        value = getattr(value, name)
+    """Each row of the tables is in effect, and names a new form that exists."""
+    owner, _, member = old.rpartition(".")
+    classes = [kind for kind, protocol in IMPLEMENTATIONS.items() if protocol == owner]
+    found = [resolve_name(each) for each in [f"{kind}.{member}" for kind in classes] or [old]]
+    new = ARGUMENTS.get(old) or NAMES[old]
+    assert old in NAMES or all(hasattr(each, "__wrapped__") for each in found)
+    if isinstance(new, Adapted):
+        assert hasattr(old_calls, new.by)
+    elif classes:
+        part, method = new.split(".")[-2:]
+        assert hasattr(PARTS[part], method)
+    else:
+        resolve_name(new)
 
 
 def test_each_form_of_import_works():
@@ -65,3 +91,49 @@ def test_what_never_was_is_not_found(name):
 def test_the_coordinator_starts_under_its_old_name():
     """`python -m` runs a moved package."""
     assert "--members" in python("-m", "kingslayer.clusters.systems.coordinator.node", "--help")
+
+
+def test_the_repositorys_folders_are_no_second_copy():
+    """In a clone, where Python finds the folders at the top, the six old packages still mean today's."""
+    code = """
+import sys; sys.path.insert(0, "")
+import checkers.models, workloads.register
+from harness.history import History
+import kingslayer.checkers.models
+assert History is kingslayer.History and checkers.models.Model is kingslayer.checkers.Model
+assert workloads.register is sys.modules["kingslayer.workloads.register"]
+"""
+    assert "<string>:3: DeprecationWarning: checkers is deprecated: use kingslayer.checkers" in python(
+        "-c", code, cwd=ROOT
+    )
+
+
+def test_an_old_checker_judges_an_old_history():
+    """`linearizable`, `strangers` and a model with `by_columns` do what they did."""
+    history = kingslayer.History.load(ROOT / "tests/released/b1d8bbb/runs/register-invalid/1/history.jsonl")
+    with pytest.warns(DeprecationWarning, match="kingslayer.linearizable is deprecated: use kingslayer.checker_for"):
+        assert kingslayer.linearizable("cas-register").check(history).status == "invalid"
+    with pytest.warns(DeprecationWarning, match="use kingslayer.history.History.non_client_events"):
+        assert history.strangers == history.non_client_events != ()
+    model = checkers.MODELS["cas-register"]
+    with pytest.warns(DeprecationWarning, match="without by_columns"):
+        own = checkers.Model("own", model.initial, model.step, model.interpret, model.fs, by_columns=True)
+    assert checkers.Linearizable(own).check(history).status == "invalid"
+
+
+def test_the_old_methods_of_a_node_cut_and_probe_a_link():
+    """A backend takes `rights`, and its nodes block, send test packets, and tell what became of them."""
+
+    async def probed():
+        one, two, three = await MemoryBackend("").up(["n1", "n2", "n3"], [], rights={old_calls.Right.FILTER})
+        await one.block([two.ip])
+        await one.probe_reset()
+        for other in (two, three):
+            await other.probe_send([one.ip])
+        assert await one.blocked() == {two.ip}
+        assert await one.probe() == await one.probe() == kingslayer.Probe(heard={three.ip}, dropped={two.ip})
+
+    with pytest.warns(DeprecationWarning, match="is deprecated") as warned:
+        asyncio.run(probed())
+    assert {each.filename for each in warned} == {__file__}
+    assert "kingslayer.nodes.Node.block is deprecated: use kingslayer.nodes.Node.links.cut" in str(warned[1].message)
