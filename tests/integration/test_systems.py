@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import signal
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -19,6 +18,8 @@ from tests.integration.waiting import until
 
 PATIENCE_S: Final = 40.0
 OPERATION_S: Final = 2.0
+DIGEST_EVERY: Final = 128
+"""ZooKeeper stores a digest after so many transactions of an epoch. So a short run with elections may have none."""
 
 Run = Callable[..., Any]
 
@@ -114,6 +115,30 @@ class Watcher:
         return self.leaders[newest] if newest > after else self.nameless
 
 
+async def digests_agree(system: Any, nodes: Sequence[Node]) -> None:
+    """A new ZooKeeper has no digest. After enough writes in one epoch, all its nodes have the same."""
+    with pytest.raises(OSError):  # noqa: PT011 - on a busy machine it may also not answer in time
+        await system.digest(nodes[0], None)
+    register = system.facets["register"](nodes[0], {})
+    try:
+        await register.open()
+        for number in range(DIGEST_EVERY):
+            await register.write("digest", number)
+    finally:
+        await register.close()
+
+    async def same() -> bool:
+        try:
+            first = await system.digest(nodes[0], None)
+            others = [await system.digest(node, first.at) for node in nodes[1:]]
+        except OSError:
+            return False
+        assert others == [first] * len(others)
+        return True
+
+    await until(same, "every node has the digest", PATIENCE_S)
+
+
 async def lives(_: Backend, nodes: Sequence[Node], subject: Subject) -> None:
     system = subject.make()
     await asyncio.gather(*(node.wipe() for node in nodes))
@@ -122,6 +147,8 @@ async def lives(_: Backend, nodes: Sequence[Node], subject: Subject) -> None:
     for turn, node in enumerate(nodes):
         await write(system, node, "k", turn)
         assert [await read(system, other, "k") for other in nodes] == [turn] * len(nodes)
+    if subject.name.startswith("zookeeper"):
+        await digests_agree(system, nodes)
     watcher, by_name = Watcher(system, nodes), {node.name: node for node in nodes}
 
     async def led(after: int = -1) -> bool:
@@ -176,18 +203,18 @@ class Whole(NamedTuple):
     Attributes:
         system: with its version.
         words: more of the command line.
-        verdicts: that it may end with.
+        verdict: that it must end with.
+        fault: the only one, in the schedule language; or else `words` choose the faults.
         ok: operations that succeed at least.
-        digests: nodes that tell what their data amounts to, at least.
         limit_s, interval_s: of the run, where the machine is fast enough for them.
     """
 
     system: str
     backend: str
     words: tuple[str, ...] = ()
-    verdicts: tuple[str, ...] = ("valid",)
+    verdict: str = "valid"
+    fault: str = ""
     ok: int = 100
-    digests: int = 0
     limit_s: float = 4
     interval_s: float = 1.6
 
@@ -195,13 +222,25 @@ class Whole(NamedTuple):
 NODES: Final = ("--nodes", "3", "--nemesis")
 LEASE: Final = ("--workload", "lease", *NODES, "partition,kill")
 ELECTION: Final = ("--workload", "election", "--option", "ttl_s=1", *NODES, "partition,kill")
+FAULT: Final = "fault.toml"
+LAGGING: Final = """kind = "packets"
+at = 1
+lasts = 3
+params = { shape = "one", order = ["n1", "n2", "n3"], delay_ms = 200 }"""
+"""n1, which no first election chooses, follows late, so most of its reads are stale. In a partition it would hardly be
+read: each of its clients stops at its first write."""
+ALL_KILLED: Final = """kind = "kill"
+at = 2
+lasts = 0.5
+params = { target = "all" }"""
+"""Redis as shipped has saved nothing by then."""
 
 WHOLE: Final = (
-    Whole("zookeeper:3.9.6", "docker", (*NODES, "partition,kill"), digests=2, limit_s=10, interval_s=4),
-    Whole("zookeeper:3.9.6", "netns", (*NODES, "partition", "--reads", "plain"), ("invalid",)),
+    Whole("zookeeper:3.9.6", "docker", (*NODES, "partition,kill"), limit_s=10, interval_s=4),
+    Whole("zookeeper:3.9.6", "netns", (*NODES, FAULT, "--reads", "plain"), "invalid", LAGGING, limit_s=5),
     Whole("zookeeper:3.9.6", "netns", LEASE, ok=30),
     Whole("nats", "netns", (*NODES, "kill"), limit_s=8, interval_s=6),
-    Whole("redis", "docker", (*NODES, "partition,kill"), ("valid", "invalid")),
+    Whole("redis", "docker", (*NODES, FAULT), "invalid", ALL_KILLED, limit_s=5),
     Whole("consul", "netns", (*NODES, "partition,kill")),
     Whole("consul", "netns", ELECTION, ok=20),
 )
@@ -217,20 +256,15 @@ WHOLE: Final = (
 def test_a_run_ends_with_its_verdict_and_leaves_nothing_behind(tmp_path: Path, whole: Whole) -> None:
     """Under verified faults it keeps its promises, or is found out where it promises nothing."""
     words = (whole.system, "--backend", whole.backend, "--rate", "200", "--seed", "3", *whole.words)
+    (tmp_path / FAULT).write_text(f"[[fault]]\n{whole.fault}\n")
     done, summary = judged(
-        tmp_path, *words, limit_s=whole.limit_s, interval_s=whole.interval_s, verdicts=whole.verdicts, ok=whole.ok
+        tmp_path, *words, limit_s=whole.limit_s, interval_s=whole.interval_s, verdicts=[whole.verdict], ok=whole.ok
     )
     assert summary["faults"]
     assert all(fault["verified"] for fault in summary["faults"])
-    history = tmp_path.joinpath(summary["store"], "history.jsonl").read_text().splitlines()
-    assert len({line["process"] for line in map(json.loads, history) if is_digest(line)}) >= whole.digests
     assert "Traceback" not in done.stderr
     assert "never retrieved" not in done.stderr
     assert not servers_below(tmp_path)
-
-
-def is_digest(event: dict[str, Any]) -> bool:
-    return (event["f"], event["type"]) == ("digest", "ok")
 
 
 def servers_below(folder: Path) -> list[str]:
