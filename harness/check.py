@@ -20,14 +20,15 @@ from kingslayer import checkers
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
 from kingslayer.checkers.transactions.levels import STRONGEST, Edge, level
-from kingslayer.config import MAELSTROM, RunRecord
+from kingslayer.config import RunRecord
 from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
 from kingslayer.formats.folders import history_in
 from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
-from kingslayer.harness.run.judge import judge, ok_needed
+from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
+from kingslayer.harness.subjects import criteria_of
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.limits import SHOWN_CHARS_MAX, cut
 from kingslayer.op import GIVES, Op
@@ -86,12 +87,13 @@ def check(
     if folder is None and not len(source.history.columns):
         raise HistoryError(f"{path}: no operation of a client in it", "the process of a client is an integer")
     record = folder.record() if folder else None
+    criteria = criteria_of(record) if record else None
     summary = judge(
         source.history,
         checkers_of(source, model, record, **limits),
         of_run=folder is not None,
-        min_ok=ok_needed(record.config if record else None),
-        remarks=source.remarks,
+        stats=criteria.stats if criteria else None,
+        remarks=criteria.remarks if criteria and not model else source.remarks,
         parse_s=parse_s,
         seed=record.config.seed if record else None,
         store=path if folder else None,
@@ -362,11 +364,4 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
     if record is None:
         known = ", ".join(checkers.MODEL_NAMES)
         raise UsageError("which model must the history agree with?", f"name it with --model, one of {known}")
-    if record.config.system == MAELSTROM:
-        from kingslayer.harness.maelstrom.options import Options
-        from kingslayer.harness.maelstrom.workloads import checkers_for
-
-        return checkers_for(Options.parse({"bin": ""} | record.settings))
-    from kingslayer import workloads  # a check with a model must not wait for this import
-
-    return (*workloads.find(record.config.workload)(record.config.options).checkers(), *checkers.of_every_run())
+    return criteria_of(record).checkers()

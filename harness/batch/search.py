@@ -14,7 +14,7 @@ from itertools import cycle
 from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -23,7 +23,7 @@ from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, ContractError, UsageError, describe
 from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
-from kingslayer.harness.run.runner import Observer, Result
+from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.verdict import Summary
 
 TELL_EVERY: Final = 10
@@ -58,7 +58,7 @@ def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Re
         return None
     config, summary = found
     observer.phase(f"seed {config.seed}: {summary.verdict}; repeating it for the report")
-    result = session.run(config, store, _Quiet(observer.warn))
+    result = session.run(config, store, Quiet(observer.warn))
     if result.summary.verdict == "valid" and not result.summary.interrupted:
         why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
         what = f"seed {config.seed} was valid when it was repeated, but not the first time: {why}"
@@ -136,23 +136,8 @@ def _work(configs: Sequence[RunConfig], results: Connection, parent_pid: int) ->
         for config in configs:
             with tempfile.TemporaryDirectory() as store:
                 try:
-                    summary = session.run(config, Path(store), _Quiet(), has_report=False).summary
+                    summary = session.run(config, Path(store), Quiet(), has_report=False).summary
                 except Exception as error:  # the replay of this seed shows it in full
                     summary = Summary(verdict="error", error=describe(error))
             results.send(summary)
     os._exit(0)  # now, or the parent's signal could interrupt Python's own end, which prints a traceback
-
-
-class _Quiet:
-    """An Observer that passes on nothing but warnings."""
-
-    def __init__(self, warn: Callable[[str], None] = lambda text: None) -> None:
-        self._warn = warn
-
-    def warn(self, text: str) -> None:
-        self._warn(text)
-
-    def _ignore(self, *_: Any, **__: Any) -> None:
-        pass
-
-    phase = progress = verdict = _ignore

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TextIO
 from kingslayer.terminal import columns, say
 
 if TYPE_CHECKING:
-    from kingslayer.harness.run.runner import Progress, Result
+    from kingslayer.harness.run.observer import Progress, Result
     from kingslayer.history import History
     from kingslayer.verdict import Summary
 

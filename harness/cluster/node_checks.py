@@ -17,6 +17,7 @@ from kingslayer.errors import ContractError, HarnessError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.stalls import record_stall
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.op import CONDITION, DIGEST, ENDED, LOG
@@ -111,6 +112,20 @@ async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -
         return None
     recorder.record(process, "ok", DIGEST, name, None, {"at": digest.at, "digest": digest.digest})
     return digest
+
+
+async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
+    """Record the stalls of every node that still answers."""
+    for node in cluster.nodes.values():
+        before_ns = recorder.now_ns()
+        try:
+            found = await node.stalls()
+        except HarnessError:  # record_ends records that the machine is gone
+            continue
+        after_ns = recorder.now_ns()
+        for begin_ago_ns, end_ago_ns in found:
+            if (end_ns := after_ns - end_ago_ns) >= 0:  # a node may stall while the cluster boots
+                record_stall(recorder, node.name, max(0, before_ns - begin_ago_ns), end_ns)
 
 
 async def record_ends(cluster: Cluster, recorder: Recorder) -> None:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,8 +18,10 @@ from kingslayer.errors import ContractError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.open_files import allow_open_files
 from kingslayer.harness.cluster.registry import choose_backend, find_system, system_of
+from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.team_facets import facet_factory
-from kingslayer.harness.run.runner import Observer, Result, Run
+from kingslayer.harness.run.observer import Observer, Quiet, Result
+from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
 from kingslayer.harness.signals.interrupt import certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
@@ -32,6 +34,14 @@ from kingslayer.reports.words import amount
 _log = logging.getLogger(__name__)
 
 SYSTEM_MEMBERS: Final = ("name", "version", "backends", "facets", "logs", "install", "boot", "start", "ready")
+
+
+class Prepared(NamedTuple):
+    """A run that is possible: its configuration with all defaults filled in, its workload, and its faults."""
+
+    config: RunConfig
+    workload: workloads.Workload
+    schedule: Schedule
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +88,7 @@ class Session:
         if paths is None:
             message = f"{type(system).__name__}.install returned None"
             raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
-        if isinstance(system, HasUpgrades) and system.next_version and _has_upgrades(config):
+        if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
             paths = [*paths, *run_loop(system.install_next())]
         backend.enter()
         return cls(system, backend, tuple(dict.fromkeys(paths)))
@@ -89,25 +99,24 @@ class Session:
         backend = config.backend or self.backend.name
         return msgspec.structs.replace(config, backend=backend, version=self.system.version, nemesis=nemesis)
 
-    def plan(self, config: RunConfig, observer: Observer) -> Schedule:
-        """Return the schedule of a run on this system and backend. Tell the observer which faults it has.
+    def prepare(self, config: RunConfig, observer: Observer) -> Prepared:
+        """Check that a run is possible on this system and backend, and plan it. Tell the observer which faults it has.
 
         Raises:
-            UsageError: a fault is not possible here.
+            UsageError: a name, an option, a facet or a fault is not possible here.
         """
+        workload = _workload(config)
+        schedule = self.plan(config, observer)
+        check_facets(config, workload, self.system)
+        check_bug(config, self.system)
+        return Prepared(self.fill(config), workload, schedule)
+
+    def plan(self, config: RunConfig, observer: Observer) -> Schedule:
+        """Return the schedule of a run. It tells and raises as `prepare` does."""
         missing = left_out(config, self.backend, self.system)
         schedule = plan_run(config, missing)
         check_possible(schedule, config, self.backend, self.system)
-        planned = families_of(schedule)
-        observer.phase(f"faults: {', '.join(planned) or 'none'}")
-        if not config.schedule:
-            rest = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
-            possible = expand(config.nemesis, missing)
-            for name in rest:
-                if name not in possible:
-                    observer.phase(f"  no {name}: {missing[name]}")
-            if late := ", ".join(name for name in rest if name in possible):
-                observer.phase(f"  no time for {late}: use a longer --time-limit or a shorter --interval")
+        _tell_faults(config, schedule, missing, observer)
         return schedule
 
     @asynccontextmanager
@@ -130,8 +139,30 @@ class Session:
                 _log.warning("the machines were not removed; `kingslayer clean` removes them: %s", error)
 
 
-def _has_upgrades(config: RunConfig) -> bool:
-    return "upgrade" in config.nemesis or "upgrade" in families_of(plan_run(config))
+def _workload(config: RunConfig) -> workloads.Workload:
+    """Return the workload of a run, after checking the options that it and the system get."""
+    workload = workloads.find(config.workload)(config.options)
+    check_options(config, workload)
+    return workload
+
+
+def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, str], observer: Observer) -> None:
+    planned = families_of(schedule)
+    observer.phase(f"faults: {', '.join(planned) or 'none'}")
+    if config.schedule:
+        return
+    rest = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
+    possible = expand(config.nemesis, missing)
+    for name in rest:
+        if name not in possible:
+            observer.phase(f"  no {name}: {missing[name]}")
+    if late := ", ".join(name for name in rest if name in possible):
+        observer.phase(f"  no time for {late}: use a longer --time-limit or a shorter --interval")
+
+
+def _needs_next_version(config: RunConfig) -> bool:
+    names = (*config.nemesis, *families_of(plan_run(config)))
+    return any(FAMILIES[name].needs_next_version for name in names if name in FAMILIES)
 
 
 async def _install(system: System) -> Sequence[Path]:
@@ -213,41 +244,35 @@ def check_run(config: RunConfig) -> None:
         UsageError: it is not.
         ClusterError: no backend works.
     """
-    workload = workloads.find(config.workload)(config.options)
-    check_options(config, workload)
-    session = Session.find(config)
-    check_facets(config, workload, session.system)
-    check_bug(config, session.system)
-    schedule = plan_run(config, left_out(config, session.backend, session.system))
-    check_possible(schedule, config, session.backend, session.system)
+    _workload(config)  # its message for a wrong option is better than that of the system's constructor
+    Session.find(config).prepare(config, Quiet())
 
 
-def run(config: RunConfig, store: Path, observer: Observer, *, has_report: bool = True) -> Result:
+def run(
+    config: RunConfig, store: str | Path = "store", observer: Observer | None = None, *, has_report: bool = True
+) -> Result:
     """Start a cluster, do one run on it, and remove the cluster.
 
     Args:
         config: of the run.
         store: folder in which the run is stored.
-        observer: receives the progress.
+        observer: receives the progress. By default warnings are logged, and nothing else is shown.
         has_report: whether report.html is written.
 
     Raises:
         HarnessError: the configuration is wrong, the cluster does not start, or the run fails.
     """
-    plan_run(config)  # report a mistake in the faults before anything is started
-    workload = workloads.find(config.workload)(config.options)
-    check_options(config, workload)
-    session = Session.open(config, observer)
-    schedule = session.plan(config, observer)
-    check_facets(config, workload, session.system)
-    check_bug(config, session.system)
-    config = session.fill(config)
+    told = Quiet(_log.warning) if observer is None else observer
+    plan_run(config)  # report a mistake before anything is installed
+    _workload(config)
+    session = Session.open(config, told)
+    prepared = session.prepare(config, told)
 
     async def whole() -> Result:
         stop = Stop()
-        with stopped_by_signals(stop, observer.warn, may_block_s(session.system)):
-            observer.phase(f"starting {amount(config.nodes, 'node')}")
-            async with session.cluster(config, stop, parts_for(families_of(schedule))) as cluster:
-                return await Run(cluster, config, workload, schedule, store, observer, stop, has_report).execute()
+        with stopped_by_signals(stop, told.warn, may_block_s(session.system)):
+            told.phase(f"starting {amount(config.nodes, 'node')}")
+            async with session.cluster(config, stop, parts_for(families_of(prepared.schedule))) as cluster:
+                return await Run(ClusterSubject(cluster, *prepared), Path(store), told, stop, has_report).execute()
 
     return run_loop(whole(), session.backend.new_loop(config.seed))

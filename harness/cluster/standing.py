@@ -13,13 +13,15 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from kingslayer import forwarding, nemesis, workloads
+from kingslayer import forwarding, nemesis
 from kingslayer.config import RunConfig
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.registry import system_of
-from kingslayer.harness.cluster.session import Session, check_bug, check_facets, check_options
-from kingslayer.harness.run.runner import Observer, Result, Run
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.cluster.subject import ClusterSubject
+from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import alarms_end, all_end, may_block_s, stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.nemesis.schedule.run_plan import families_of
@@ -128,22 +130,17 @@ class StandingCluster:
             config: of the run. Its system, number of nodes and backend must be those of this cluster.
 
         Raises:
-            HarnessError: see session.plan and Run.execute.
+            HarnessError: see Session.prepare and Run.execute.
         """
-        schedule = self._session.plan(config, self._observer)
-        config = self._session.fill(config)
-        workload = workloads.find(config.workload)(config.options)
-        check_options(config, workload)
-        self._check_parts(families_of(schedule))
-        check_facets(config, workload, self.system)
-        check_bug(config, self.system)
+        prepared = self._session.prepare(config, self._observer)
+        config = prepared.config
+        self._check_parts(families_of(prepared.schedule))
         self._renew(config, config.options)
 
         async def whole() -> Result:
             stop = Stop()
             with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
-                run = Run(self._cluster, config, workload, schedule, self._store, self._observer, stop)
-                return await run.execute()
+                return await Run(ClusterSubject(self._cluster, *prepared), self._store, self._observer, stop).execute()
 
         return self.wait(whole())
 
@@ -154,7 +151,7 @@ class StandingCluster:
             UsageError: a part is missing.
         """
         for name in families:
-            lacks_version = name == "upgrade" and name not in self._config.nemesis
+            lacks_version = nemesis.FAMILIES[name].needs_next_version and name not in self._config.nemesis
             if lacks_version or not nemesis.parts_for([name]) <= self._parts:
                 what = f"the machines of this session started without the parts that {name} needs"
                 raise UsageError(what, f"add {name} to --cluster-nemesis")

@@ -4,49 +4,35 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import secrets
+import sys
 import threading
 import warnings
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
-from random import Random
-from typing import Final, NamedTuple
+from typing import Final
 
-from kingslayer.checkers.every_run.stats import Stats
-from kingslayer.checkers.locks.holders import HOLDS_MIN, OneHolder
-from kingslayer.checkers.tasks.delivery import Delivery, Succession
-from kingslayer.errors import AnomalyFound, ContractError, HarnessError, Inconclusive, UsageError, describe
-from kingslayer.generator.script import Script
-from kingslayer.harness.libraries.client import Connect, FunctionClient
-from kingslayer.harness.libraries.work import TIMEOUTS_MIN, Board, Seated, Work
-from kingslayer.harness.run.judge import judge
-from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
-from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.signals import interrupt
-from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
-from kingslayer.harness.signals.stop import Stop
+from kingslayer.config import OPTIONS, RunConfig
+from kingslayer.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
+from kingslayer.harness.libraries.client import Connect
+from kingslayer.harness.libraries.criteria import Promises
+from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library
+from kingslayer.harness.run.judge import stall_remarks
+from kingslayer.harness.run.observer import Quiet, Result
+from kingslayer.harness.run.runner import Run, write_report
+from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.signals.watchdog import BLOCKED_S
-from kingslayer.op import END, RUN
 from kingslayer.printable import visible
-from kingslayer.protocols import Checker
+from kingslayer.quoting import command_line
 from kingslayer.reports.text import explain, name_of
 from kingslayer.terminal import columns
 from kingslayer.verdict import Summary
 
-
-class _Kind(NamedTuple):
-    steps: Callable[[Work, str, Random], Script]
-    required: Sequence[str]
-    optional: Sequence[str] = ()
-
-
-_CLAIMS: Final = _Kind(Work.claims, ("submit", "claim", "complete"), ("fail",))
-_LOCK: Final = _Kind(Work.lock, ("acquire", "release"))
-_LEADER: Final = _Kind(Work.leader, ("leader",), ("resign",))
+SEED: Final = "KINGSLAYER_SEED"
+"""The variable of the environment with which the replay line gives the seed."""
 
 
 @dataclass(frozen=True)
@@ -64,7 +50,7 @@ class Workers:
         count: number of workers.
         time_limit: seconds for which they work.
         patience: seconds that one call may take, and that workers may have to ask for something that is free.
-        seed: of the workers' choices; by default a new one. It does not decide who wins a race.
+        seed: of the workers' choices; by default $KINGSLAYER_SEED, or a new one. It does not decide who wins a race.
         store: the folder that keeps the runs.
     """
 
@@ -85,7 +71,7 @@ class Workers:
         `claim` returns one, or None.
         """
         __tracebackhide__ = True
-        return self._check(_CLAIMS)
+        return self._check(CLAIMS)
 
     def check_lock(self) -> Summary:
         """Check that one worker at a time has the lock, and that somebody gets it when it is free.
@@ -93,7 +79,7 @@ class Workers:
         The methods are `acquire()`, which returns whether the worker got the lock, and `release()`.
         """
         __tracebackhide__ = True
-        return self._check(_LOCK)
+        return self._check(LOCK)
 
     def check_leader(self) -> Summary:
         """Check that one worker at a time is told that it leads, and that each leader gets a successor.
@@ -102,31 +88,47 @@ class Workers:
         leadership, and returns the leader's name, or None.
         """
         __tracebackhide__ = True
-        return self._check(_LEADER)
+        return self._check(LEADER)
 
     @property
     def _name(self) -> str:
         connect = self.connect.func if isinstance(self.connect, partial) else self.connect
         return getattr(connect, "__name__", type(connect).__name__).strip("<>")
 
-    @property
-    def _wait_s(self) -> float:
-        return self.patience + (self._tested_timeout_s or 0)
-
-    @property
-    def _tested_timeout_s(self) -> float | None:
-        return self.timeout if self.timeout and TIMEOUTS_MIN * self.timeout <= self.time_limit else None
-
-    def _check(self, kind: _Kind) -> Summary:
+    def _check(self, kind: Kind) -> Summary:
         __tracebackhide__ = True
-        seed = secrets.randbelow(10**6) if self.seed is None else self.seed
         try:
             self._require_usable()
-            return self._judge(kind, interrupt.run(self._record(kind, seed)), seed)
-        except interrupt.Interrupted:
+            promises = Promises(
+                self.timeout and float(self.timeout),
+                bool(self.checks_owner),
+                float(self.time_limit),
+                float(self.patience),
+            )
+            subject = Library(self.connect, kind, self._config(kind), promises)
+            return _required_valid(Run(subject, Path(self.store), Quiet(), has_report=False).complete(BLOCKED_S))
+        except Interrupted:
             raise KeyboardInterrupt from None
         except HarnessError as error:
             raise error.with_traceback(None) from None  # our frames would hide the message
+
+    def _config(self, kind: Kind) -> RunConfig:
+        seed = self.seed
+        if seed is None:
+            seed = OPTIONS["seed"].read(os.environ.get(SEED) or secrets.randbelow(10**6), SEED)
+        test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+        return RunConfig(
+            system=self._name,
+            nodes=self.count,
+            backend="threads",
+            workload=kind.name,
+            time_limit_s=float(self.time_limit),
+            concurrency=self.count,
+            rate=0,
+            op_timeout_s=float(self.patience),
+            seed=seed,
+            replay=f"{SEED}={seed} {command_line(['pytest', test] if test else sys.orig_argv)}",
+        )
 
     def _require_usable(self) -> None:
         if not callable(self.connect):
@@ -142,77 +144,21 @@ class Workers:
             asyncio.get_running_loop()
             raise UsageError("Workers runs its own event loop: call it from a plain function, not from an async one")
 
-    async def _methods(self, kind: _Kind, board: Board) -> list[str]:
-        """Make one object before all others, and return its methods."""
-        client = FunctionClient(self.connect, board, "w0")
-        try:
-            await limited(self.patience, client.open)
-            methods = [*filter(client.has, (*kind.required, *kind.optional))]
-        except Exception as error:
-            what = error if isinstance(error, TookTooLong) else f"raised {describe(error)}"
-            raise ContractError(f"{self._name}(worker) {what}") from error
-        finally:
-            with suppress(TookTooLong):
-                await limited(END_S, client.close)
-        if missing := [name for name in kind.required if name not in methods]:
-            raise ContractError(f"{self._name}(worker) returned an object that lacks {', '.join(missing)}")
-        return methods
 
-    async def _record(self, kind: _Kind, seed: int) -> RunFolder:
-        """Run the workers, and return the folder with their history."""
-        stop, board = Stop(), Board(secrets.token_hex(3))
-        seats = [f"w{number + 1}" for number in range(self.count)]
-        with interrupt.alarms_end(stop.set), interrupt.stopped_by_signals(stop, lambda text: None, BLOCKED_S):
-            methods = await interrupt.unless(stop, self._methods(kind, board))
-            folder = RunFolder.create(Path(self.store), f"{self._name}-{kind.steps.__name__}")
-            with closing(Recorder(folder.path / HISTORY)) as recorder:
-                work = Work(
-                    board,
-                    methods,
-                    now_s=lambda: recorder.now_ns() / 1e9,
-                    time_limit_s=self.time_limit,
-                    wait_s=1.2 * self._wait_s + 1,  # longer than the checker needs, which does not count stalls
-                    timeout_s=self._tested_timeout_s,
-                    checks_owner=self.checks_owner,
-                )
-                clients = partial(FunctionClient, self.connect, board)
-                drive = Drive(recorder, seats, clients, None, self.count, self.patience)
-                try:
-                    await drive.run(Seated(seats, partial(kind.steps, work)), Random(seed), stop)  # noqa: S311
-                finally:
-                    await drive.close()
-                if stop.is_set():
-                    raise interrupt.Interrupted("stopped before there was a verdict")
-                recorder.record(RUN, "ok", END, None, None, None)
-        return folder
-
-    def _judge(self, kind: _Kind, folder: RunFolder, seed: int) -> Summary:
-        __tracebackhide__ = True
-        history = folder.history()
-        progress = Delivery(self._wait_s) if kind is _CLAIMS else Succession(self._wait_s, bool(self._tested_timeout_s))
-        checkers: list[Checker] = [OneHolder(self.timeout, self.checks_owner), progress]
-        untested = f"expiry was not tested: that needs a time_limit of {TIMEOUTS_MIN} timeouts"
-        summary = judge(
-            history,
-            checkers,
-            errors=Stats(min_ok_ratio=0, often=HOLDS_MIN).shortfall(history),  # most calls lose their race
-            remarks=[untested] if self.timeout != self._tested_timeout_s else [],
-            of_run=False,
-            seed=seed,
-            store=folder.path,
-        )
-        folder.write_json(VERDICT, summary)
-        if summary.interrupted:
-            raise KeyboardInterrupt
-        if summary.verdict == "valid" and not summary.reasons:
-            return summary
-        from kingslayer.reports.html import render  # jinja2 is heavy
-
-        report = f"report: {folder.write(REPORT, render(None, history, summary, {}))}"
-        if summary.verdict == "valid":
-            warnings.warn(visible(f"the run is valid, but {'; '.join(summary.reasons)}; {report}"), stacklevel=4)
-            return summary
-        lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
-        lines += explain(summary, history, columns() - len("E       "), most=1)
-        lines += ["", report, f"seed: {seed}"]
-        raise (AnomalyFound if summary.anomalies else Inconclusive)(visible("\n".join(lines)))
+def _required_valid(result: Result) -> Summary:
+    """Return the summary of a valid run, and raise for any other. A run with something to tell gets a report."""
+    __tracebackhide__ = True
+    summary, history = result.summary, result.history
+    if summary.interrupted:
+        raise KeyboardInterrupt
+    doubts = [reason for reason in summary.reasons if reason not in stall_remarks(history)]  # a busy machine is usual
+    if summary.verdict == "valid" and not doubts:
+        return summary
+    report = f"report: {write_report(result.folder, history, summary)}"
+    if summary.verdict == "valid":
+        warnings.warn(visible(f"the run is valid, but {'; '.join(doubts)}; {report}"), stacklevel=4)
+        return summary
+    lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
+    lines += explain(summary, history, columns() - len("E       "), most=1)
+    lines += ["", report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]
+    raise (AnomalyFound if summary.anomalies else Inconclusive)(visible("\n".join(lines)))

@@ -7,13 +7,16 @@ import secrets
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal, get_args, get_type_hints
+from typing import Annotated, Any, Final, Literal, get_args, get_type_hints
 
 import msgspec
 from msgspec import Meta
 
-from kingslayer.config import MAELSTROM, RunConfig
+from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
+
+SYSTEM: Final = "maelstrom"
+"""The `system` in the configuration of such a run."""
 
 Count = Annotated[int, Meta(ge=1, le=1_000_000)]
 Amount = Annotated[float, Meta(ge=0, le=1_000_000)]
@@ -103,7 +106,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def config(self) -> RunConfig:
         """Return the test in the terms of other runs, for workers, store and report."""
         return RunConfig(
-            system=MAELSTROM,
+            system=SYSTEM,
             version=Path(self.bin).name,
             nodes=len(self.names),
             backend="pipes",

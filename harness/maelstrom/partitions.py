@@ -32,15 +32,11 @@ def plan_partitions(config: RunConfig, nodes: Sequence[str]) -> Schedule:
 
 
 class Partitions:
-    """The nemesis: a protocols.Client that cuts the links of a network and heals them.
-
-    Attributes:
-        heals: the call that heals the active partition, if there is one.
-    """
+    """The nemesis: it cuts the links of a network and heals them. Implements runner.Faults."""
 
     def __init__(self, network: Network, nodes: int) -> None:
         self._network, self._links = network, nodes * (nodes - 1)
-        self.heals: list[Call] = []
+        self._heals: list[Call] = []
 
     async def open(self) -> None:
         """Do nothing: there is no connection."""
@@ -52,7 +48,7 @@ class Partitions:
             FaultError: the network blocks other links than it should.
         """
         cut = self._network.cut = grudge(call.value["shape"], call.value["order"]) if call.f == INJECT else {}
-        self.heals = [Call(HEAL, call.key, {"kind": "partition"})] if cut else []
+        self._heals = [Call(HEAL, call.key, {"kind": "partition"})] if cut else []
         blocked = self._network.blocked_links()
         if blocked != {(src, dest) for dest, sources in cut.items() for src in sources}:
             raise FaultError(f"the network blocks the wrong links: {sorted(blocked)}")
@@ -62,3 +58,15 @@ class Partitions:
 
     async def close(self) -> None:
         """Do nothing."""
+
+    def active(self) -> list[Call]:
+        """Return the call that heals the active partition, if there is one."""
+        return self._heals
+
+    def verified(self) -> list[str]:
+        """Return "partition" while there is one."""
+        return ["partition"] if self._heals else []
+
+    async def heal_all(self) -> None:
+        """Let all messages pass."""
+        self._network.cut, self._heals = {}, []

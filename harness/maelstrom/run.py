@@ -1,17 +1,14 @@
-"""One test of a program: start the nodes, run clients and partitions, wait, read, check and store."""
+"""A program that speaks Maelstrom's protocol as the subject of a run: its nodes, their network, the final reads."""
 
 from __future__ import annotations
 
 import asyncio
 import math
-import platform
-import time
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from importlib.metadata import version
 from pathlib import Path
-from random import Random
 from typing import Final
 
 import msgspec
@@ -19,9 +16,10 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunRecord
 from kingslayer.errors import ClusterError, ContractError, OpError
-from kingslayer.generator import Generator, clients, nemesis, sequence, sleep, stagger, time_limit
+from kingslayer.generator import Generator, clients, sleep, time_limit
 from kingslayer.generator.base import fork
 from kingslayer.harness.maelstrom.client import Client, Complaints, Connection
+from kingslayer.harness.maelstrom.criteria import criteria
 from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.partitions import Partitions, plan_partitions
@@ -31,19 +29,16 @@ from kingslayer.harness.maelstrom.statistics import statistics
 from kingslayer.harness.maelstrom.trace import messages_of
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.harness.run import store as files
-from kingslayer.harness.run.judge import judge, ok_needed
-from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.runner import PROGRESS_S, Observer, Progress, Result, conclude, record_end
-from kingslayer.harness.run.stalls import LOOK_S, record_own_stalls
+from kingslayer.harness.run.judge import Criteria
+from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.runner import Run, Started, Subject, paced
+from kingslayer.harness.run.stalls import LOOK_S
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals import interrupt
-from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.history import History
-from kingslayer.nemesis.schedule.follow import follow
 from kingslayer.op import FINAL, RUN
 from kingslayer.traffic import Statistics
-from kingslayer.verdict import Anomaly
+from kingslayer.verdict import Anomaly, Summary
 
 JOURNAL: Final = "messages.jsonl"
 INIT_S: Final = 10.0
@@ -68,63 +63,40 @@ def run(options: Options, store: Path, observer: Observer) -> MaelstromResult:
     """
     find_program(options.bin)  # report a wrong path before anything is stored
 
-    async def whole() -> MaelstromResult:
-        stop = Stop()
-        with interrupt.stopped_by_signals(stop, observer.warn, math.inf), interrupt.alarms_end(stop.set):
-            return await _Run(options, store, observer, stop).execute()
-
     try:
-        return interrupt.run(whole())
+        result = Run(_Programs(options), store, observer).complete(blocked_s=math.inf)
     except OSError as error:
         raise ClusterError(f"cannot do the run: {error}", "check the free space of --store, and `ulimit -n`") from error
+    assert isinstance(result.summary.statistics, Statistics)
+    return MaelstromResult(result.folder, result.history, result.summary, result.record, result.summary.statistics)
 
 
-class _Run:
-    """The parts of one run. `execute` closes the files that they have open."""
+class _Programs(Subject):
+    """The nodes of one test as local processes, and the network between them."""
 
-    def __init__(self, options: Options, store: Path, observer: Observer, stop: Stop) -> None:
-        self._options, self._observer, self._stop = options, observer, stop
-        self._config = options.config()
+    kind = "maelstrom"
+
+    def __init__(self, options: Options) -> None:
+        self.config = options.config()
+        self.schedule = plan_partitions(self.config, options.names)
+        self._options = options
         self._workload = WORKLOADS[options.workload](options)
-        self._checkers = checkers_for(options)
-        self._schedule = plan_partitions(self._config, options.names)
-        self._random = Random(options.seed)  # noqa: S311 - reproducible, not secret
-        self._services = services(fork(self._random))
-        self._complaints = Complaints(observer.warn)
-        self._folder = files.RunFolder.create(store, self._config.name())
-        self._recorder = Recorder(self._folder.path / files.HISTORY)
-        self._journal = (self._folder.path / JOURNAL).open("xb", buffering=1 << 16)
-        self._network = Network(options, self._recorder.now_ns, self._journal, observer.phase, stop)
-        self._network.receivers |= {name: partial(self._serve, each) for name, each in self._services.items()}
-        self._partitions = Partitions(self._network, self._config.nodes)
+        checkers_for(options)  # report a wrong consistency model before anything is stored
 
-    async def execute(self) -> MaelstromResult:
-        options, stop, record = self._options, self._stop, self._about()
-        with closing(self._recorder), self._journal, closing(self._network):
-            self._observer.phase(f"starting {options.bin} as {', '.join(options.names)}")
-            async with running_nodes(options, self._network, self._folder, self._observer.phase, stop):
-                await interrupt.unless(stop, self._initialize())
-                self._folder.write_json(files.RUN, record)
-                with stop.on_error():
-                    await self._drive()
-            record_end(self._recorder, stop)
-        self._observer.phase("checking the history")
-        with Watchdog.computing():
-            result = self._judge(record)
-            conclude(result, stop, self._observer)
-        return result
-
-    def _about(self) -> RunRecord:
-        return RunRecord(
-            config=self._config,
-            name=self._folder.path.parent.name,
-            started=self._folder.path.name,
-            nodes=dict.fromkeys(self._options.names, "a local process"),
-            versions={"kingslayer": version("kingslayer"), "python": platform.python_version()},
-            settings=msgspec.to_builtins(self._options),
-            schedule=self._schedule,
-            epoch_ns=time.time_ns() - self._recorder.now_ns(),
-        )
+    @asynccontextmanager
+    async def running(self, run: Run) -> AsyncIterator[Started]:
+        options, show = self._options, run.observer.phase
+        self._folder, self._services = run.folder, services(fork(run.random))
+        self._complaints = Complaints(run.observer.warn)
+        with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
+            self._network = network = Network(options, run.recorder.now_ns, journal, show, run.stop)
+            network.receivers |= {name: partial(self._serve, each) for name, each in self._services.items()}
+            show(f"starting {options.bin} as {', '.join(options.names)}")
+            with closing(network):
+                async with running_nodes(options, network, run.folder, show, run.stop):
+                    await interrupt.unless(run.stop, self._initialize())
+                    nodes = dict.fromkeys(options.names, "a local process")
+                    yield Started(nodes, Partitions(network, len(nodes)), settings=msgspec.to_builtins(options))
 
     def _serve(self, service: Service, packet: Packet) -> None:
         message = packet.message
@@ -143,7 +115,7 @@ class _Run:
 
     async def _require(self, node: str, request: Body) -> None:
         """Send a request without which the test cannot begin."""
-        kind, limit_s = request["type"], INIT_S + self._config.nodes - 1
+        kind, limit_s = request["type"], INIT_S + self.config.nodes - 1
         hint = f'print a reply with "{kind}_ok" and "in_reply_to", end the line, and flush stdout'
         hint += f"; the logs are in {self._folder.path / files.NODES}"
         try:
@@ -154,61 +126,36 @@ class _Run:
         except OpError as error:
             raise ContractError(f'"{kind}" failed on {node}: {error}', hint) from None
 
-    def _client(self, node: str) -> Client:
+    def client(self, node: str) -> Client:
         return Client(Connection(self._network, node, self._complaints), self._workload.perform)
 
-    async def _drive(self) -> None:
-        config, names, faults = self._config, self._options.names, self._partitions
-        drive = Drive(self._recorder, names, self._client, faults, config.concurrency, config.op_timeout_s)
-        paced = stagger(1 / config.rate, self._workload.generator()) if config.rate else sleep(config.time_limit_s)
-        main = nemesis(follow(self._schedule), time_limit(config.time_limit_s, paced))
-        background = [asyncio.create_task(job) for job in (self._tell(), record_own_stalls(self._recorder))]
-        what = f"{config.workload} for {config.time_limit_s:g} s, seed {config.seed}"
-        self._observer.phase(f"running {what}; operations per second, by outcome:")
-        try:
-            await drive.run(main, self._random, self._stop)
-            await drive.run(nemesis(sequence(faults.heals)), self._random, asyncio.Event())
-            if config.rate and (final := self._workload.final()) and not self._stop.is_set():
-                await self._finally(drive, final)
-        finally:
-            for task in background:
-                task.cancel()
+    def generator(self, run: Run) -> Generator:
+        config = self.config
+        return paced(config, self._workload.generator() if config.rate else sleep(config.time_limit_s))
 
-    async def _finally(self, drive: Drive, final: Generator) -> None:
-        self._observer.phase(f"waiting {self._options.recovery_time:g} s for recovery, then doing the final reads")
+    async def finish(self, run: Run, drive: Drive) -> None:
+        if not self.config.rate or not (final := self._workload.final()) or run.stop.is_set():
+            return
+        run.observer.phase(f"waiting {self._options.recovery_time:g} s for recovery, then doing the final reads")
         for _ in range(math.ceil(self._options.recovery_time / LOOK_S)):  # in steps, so that a stall does not count
             await asyncio.sleep(LOOK_S)
-            if self._stop.is_set():
+            if run.stop.is_set():
                 return
-        self._recorder.record(RUN, "invoke", FINAL, None, None, None)
-        await drive.run(clients(time_limit(FINAL_S, final)), self._random, self._stop)
-        if not self._stop.is_set():
-            self._recorder.record(RUN, "ok", FINAL, None, None, None)
+        run.recorder.record(RUN, "invoke", FINAL, None, None, None)
+        await drive.run(clients(time_limit(FINAL_S, final)), run.random, run.stop)
+        if not run.stop.is_set():
+            run.recorder.record(RUN, "ok", FINAL, None, None, None)
 
-    async def _tell(self) -> None:
-        while True:
-            await asyncio.sleep(PROGRESS_S)
-            seconds, active = self._recorder.now_ns() / 1e9, ["partition"] if self._network.cut else []
-            self._observer.progress(Progress(seconds, self._config.time_limit_s, dict(self._recorder.clients), active))
+    def criteria(self, record: RunRecord) -> Criteria:
+        return criteria(record)._replace(remarks=[*self._complaints.sentences.values()])
 
-    def _judge(self, record: RunRecord) -> MaelstromResult:
-        history = self._folder.history()
-        summary = judge(
-            history,
-            self._checkers,
-            remarks=[*self._complaints.sentences.values()],
-            interrupted=self._stop.is_set() and self._stop.error is None,
-            min_ok=ok_needed(self._config),
-            seed=self._config.seed,
-            store=self._folder.path,
-            warn=self._observer.warn,
-        )
+    def explained(self, summary: Summary, history: History) -> Summary:
         firsts = {each.kind: each for each in reversed(summary.anomalies)}.values()
         with suppress(KeyboardInterrupt), interrupt.interruptible():  # the verdict stands without diagrams
             anomalies = (self._with_messages(each, history) if each in firsts else each for each in summary.anomalies)
             summary = replace(summary, anomalies=tuple(anomalies))
         figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
-        return MaelstromResult(self._folder, history, replace(summary, statistics=figures), record, figures)
+        return replace(summary, statistics=figures)
 
     def _with_messages(self, anomaly: Anomaly, history: History) -> Anomaly:
         with self._folder.open(JOURNAL) as lines:

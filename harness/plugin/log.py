@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from kingslayer.harness.run.runner import Progress, Result
+from kingslayer.harness.run.observer import Progress, Result
 from kingslayer.printable import visible
 
 

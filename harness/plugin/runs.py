@@ -22,7 +22,7 @@ from kingslayer.harness.cluster.registry import SIMULATED, backend_name, split_s
 from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
-from kingslayer.harness.run.runner import Result
+from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.nemesis.schedule.run_plan import expand
 

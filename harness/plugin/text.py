@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kingslayer.config import RunConfig
-from kingslayer.harness.run.runner import Result
+from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
 from kingslayer.printable import visible
 from kingslayer.quoting import command_line

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import math
 import time
 import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats
 from kingslayer.checkers.words import seconds
-from kingslayer.config import MAELSTROM, RunConfig
 from kingslayer.errors import HarnessError, describe
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.signals.interrupt import interruptible
@@ -35,6 +33,14 @@ _COMPILE: Final = (
 )
 
 
+class Criteria(NamedTuple):
+    """What the history of a run is judged by. `judge` describes `stats` and `remarks`."""
+
+    checkers: Callable[[], Sequence[Checker]]
+    stats: Stats | None = None
+    remarks: Sequence[str] = ()
+
+
 def judge(
     history: History,
     checkers: Sequence[Checker],
@@ -44,6 +50,7 @@ def judge(
     interrupted: bool = False,
     of_run: bool = True,
     min_ok: int = OK_MIN,
+    stats: Stats | None = None,
     parse_s: float = 0.0,
     seed: int | None = None,
     store: Path | None = None,
@@ -63,6 +70,7 @@ def judge(
         interrupted: a signal has ended the run early.
         of_run: it is the history of a run. Otherwise no number of successful operations is required.
         min_ok: how many operations of a run must succeed.
+        stats: decides whether enough operations of a run succeeded, in place of `min_ok`.
         parse_s: how long it took to read the history, in seconds.
         seed, store: of the run.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
@@ -80,7 +88,7 @@ def judge(
     if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
         warn(f"the check took {took_s:.0f} s. {_COMPILE}")
     end = _end(history)
-    shortfall = Stats(min_ok=min_ok).shortfall(history) if of_run else ()
+    shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = [*dict.fromkeys([*errors, *_failure(end)]), *_problems(history, end), *shortfall]
     counts = history.counts()
     status = "error" if problems and verdict.status != "invalid" else verdict.status
@@ -103,13 +111,6 @@ def judge(
         reasons=(*verdict.reasons, *remarks, *(_early(end) if of_run else ()), *_notes(history, end)),
         interrupted=interrupted,
     )
-
-
-def ok_needed(config: RunConfig | None) -> int:
-    """Return how many operations of a run must succeed. Maelstrom's tutorial has runs with ten requests, or none."""
-    if config is None or config.system != MAELSTROM:
-        return OK_MIN
-    return min(OK_MIN, math.ceil(config.rate * config.time_limit_s / 3))
 
 
 def _check_all(checkers: Sequence[Checker], history: History, warn: Callable[[str], None]) -> list[Verdict]:
@@ -152,7 +153,7 @@ def _problems(history: History, end: Op | None) -> list[str]:
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return what else a reader of the verdict should know of the run."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
-    return [*_stalled(history), *_exceptions(history), *_missed(history), *_growth(history), *cut_off]
+    return [*stall_remarks(history), *_exceptions(history), *_missed(history), *_growth(history), *cut_off]
 
 
 def _is_whole(end: Op | None) -> bool:
@@ -185,7 +186,7 @@ def _unverified(history: History) -> list[str]:
     ]
 
 
-def _stalled(history: History) -> list[str]:
+def stall_remarks(history: History) -> list[str]:
     """Return a remark if a machine stalled: time limits then say less."""
     found = stalls(history)
     if not found:

@@ -18,7 +18,7 @@ from kingslayer.harness.cluster.client_processes.child import Address
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.registry import SIMULATED
 from kingslayer.harness.cluster.session import Session, check_options
-from kingslayer.harness.run.runner import Observer
+from kingslayer.harness.run.observer import Observer
 from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop

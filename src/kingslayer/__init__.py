@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.libraries.run import Workers
     from kingslayer.harness.plugin.runs import RunWorkload
-    from kingslayer.harness.run.runner import Observer, Progress, Result
+    from kingslayer.harness.run.observer import Observer, Progress, Result
     from kingslayer.history import History
     from kingslayer.op import Call, Op
     from kingslayer.protocols import (
@@ -92,7 +92,7 @@ _NAMES = {
     "kingslayer.protocols": "Backend Checker Client FacetFactory HasDigest HasLogPatterns HasMembership "
     "HasStatus Node NodeDigest NodeStatus System Unavailable",
     "kingslayer.harness.plugin.runs": "RunWorkload",
-    "kingslayer.harness.run.runner": "Observer Progress Result",
+    "kingslayer.harness.run.observer": "Observer Progress Result",
     "kingslayer.harness.cluster.session": "run",
     "kingslayer.harness.cluster.standing": "StandingCluster",
     "kingslayer.verdict": "Anomaly Summary Verdict",

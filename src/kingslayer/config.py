@@ -9,13 +9,11 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from kingslayer import forwarding
 from kingslayer.errors import UsageError
 from kingslayer.limits import RUN_S_MAX
 from kingslayer.option import Option, options_of, split_names
 from kingslayer.quoting import command_line
-
-MAELSTROM = "maelstrom"
-"""The `system` of the runs of `kingslayer maelstrom test`."""
 
 
 class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,15 +228,17 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The content of run.json.
 
     Attributes:
+        subject: the kind of thing that was tested, such as "cluster".
         config: of the run, with all defaults filled in.
         name, started: the run is stored in store/<name>/<started>.
         nodes: address of each node by its name.
         versions: of kingslayer, Python, the Linux kernel, the backend and the system.
-        settings: of the servers, as far as they were drawn from the seed; or the options of a Maelstrom test.
+        settings: of the servers, as far as they were drawn from the seed; or the options of another subject.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
     """
 
+    subject: str = ""
     config: RunConfig
     name: str
     started: str
@@ -247,3 +247,6 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, Any] = {}
     schedule: Schedule = Schedule()
     epoch_ns: int = 0
+
+
+forwarding.restore(__name__)

@@ -199,6 +199,7 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.nodes:Node.unskew": "kingslayer.nodes:Node.clock.restore",
     "kingslayer.protocols:Probe": Adapted("kingslayer.parts:Arrivals", "Probe"),
     # c82282b
+    "kingslayer.config:MAELSTROM": "kingslayer.harness.maelstrom.options:SYSTEM",
     "kingslayer.harness.cluster:Cluster": "kingslayer.harness.cluster.cluster:Cluster",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.

@@ -9,7 +9,9 @@ from typing import Any
 from kingslayer import workloads
 from kingslayer.config import RunConfig
 from kingslayer.harness.cluster.session import Session
-from kingslayer.harness.run.runner import Result, Run
+from kingslayer.harness.cluster.subject import ClusterSubject
+from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.protocols import Backend, System
@@ -32,6 +34,8 @@ def run_one(each: RunConfig, store: Path, system: System | None = None, backend:
     async def whole() -> Result:
         stop = Stop()
         async with session.cluster(each, stop) as cluster:
-            return await Run(cluster, session.fill(each), workload, plan_run(each), store, told, stop).execute()
+            return await Run(
+                ClusterSubject(cluster, session.fill(each), workload, plan_run(each)), store, told, stop
+            ).execute()
 
     return asyncio.run(whole())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kingslayer.harness.run.runner import Progress, Result
+from kingslayer.harness.run.observer import Progress, Result
 
 
 class Silent:

@@ -16,7 +16,7 @@ from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.errors import ClusterError, ContractError, Definite
-from kingslayer.harness.run.runner import Result
+from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history import History
 from kingslayer.nemesis import MomentWatcher
@@ -171,7 +171,7 @@ def test_a_run_in_which_nothing_succeeds_is_an_error(
     tmp_path: Path, outcome: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing was seen to be wrong, because nothing was seen."""
-    monkeypatch.setattr("kingslayer.harness.run.runner.FINAL_S", 0.2)
+    monkeypatch.setattr("kingslayer.harness.cluster.subject.FINAL_S", 0.2)
     result = run_one(config(time_limit_s=0.5), tmp_path, Broken(outcome))
     assert result.summary.verdict == "error"
     assert "operations succeeded" in str(result.summary.error)

@@ -16,6 +16,8 @@ from typing import Any
 import pytest
 
 from kingslayer import AnomalyFound, ContractError, Inconclusive, UsageError, Workers
+from kingslayer.harness.check import check, report
+from kingslayer.harness.run.store import RunFolder
 
 
 @pytest.fixture(autouse=True)
@@ -98,18 +100,31 @@ def test_a_double_claim_is_found() -> None:
     assert Path("store/latest/report.html").exists()
 
 
+def test_a_stored_run_is_checked_again_and_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has run.json like any run, so `check` and `report` need no model. The replay line gives the seed."""
+    monkeypatch.setenv("KINGSLAYER_SEED", "41")
+    with pytest.raises(AnomalyFound, match=r"replay: KINGSLAYER_SEED=41 pytest \S+::test_a_stored_run"):
+        Workers(Lease("race").connect, time_limit=0.5).check_lock()
+    folder = RunFolder(Path("store/latest"))
+    again, _ = check(folder.path, "", None, print)
+    assert (again.seed, again.anomalies) == (41, folder.summary().anomalies)
+    assert "KINGSLAYER_SEED=41" in report(folder.path, print).read_text()
+
+
 def test_a_lost_task_is_found() -> None:
     """A queue acknowledges tasks and drops them."""
     with pytest.raises(AnomalyFound, match="lost task"):
         Workers(queue(submit=lambda *_: None), time_limit=0.5, patience=1, seed=1).check_claims()
 
 
-@pytest.mark.parametrize(("check", "kind"), [(Workers.check_lock, "double grant"), (Workers.check_leader, "two lead")])
-def test_locks_and_leaders(check: Any, kind: str) -> None:
+@pytest.mark.parametrize(
+    ("check_it", "kind"), [(Workers.check_lock, "double grant"), (Workers.check_leader, "two lead")]
+)
+def test_locks_and_leaders(check_it: Any, kind: str) -> None:
     """A race between looking and taking is found, and its twin passes."""
-    check(Workers(Lease().connect, count=3, time_limit=2, seed=1))
+    check_it(Workers(Lease().connect, count=3, time_limit=2, seed=1))
     with pytest.raises(AnomalyFound, match=kind):
-        check(Workers(Lease("race").connect, time_limit=0.5, seed=1))
+        check_it(Workers(Lease("race").connect, time_limit=0.5, seed=1))
 
 
 def test_a_lock_is_held_only_to_its_promises() -> None:
@@ -125,11 +140,11 @@ def test_a_lock_that_never_expires_is_stuck() -> None:
         Workers(Lease().connect, timeout=0.3, count=3, time_limit=2, patience=0.7, seed=1).check_lock()
 
 
-@pytest.mark.parametrize("check", [Workers.check_lock, Workers.check_leader])
-def test_a_holder_that_cannot_give_back_is_stuck(check: Any) -> None:
+@pytest.mark.parametrize("check_it", [Workers.check_lock, Workers.check_leader])
+def test_a_holder_that_cannot_give_back_is_stuck(check_it: Any) -> None:
     """It is no progress that the same worker gets it again and again."""
     with pytest.raises(AnomalyFound, match="stuck"):
-        check(Workers(Lease("nobody releases").connect, count=3, time_limit=0.1, patience=0.7, seed=1))
+        check_it(Workers(Lease("nobody releases").connect, count=3, time_limit=0.1, patience=0.7, seed=1))
 
 
 def test_a_method_that_never_succeeds_is_no_pass() -> None:

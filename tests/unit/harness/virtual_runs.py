@@ -9,11 +9,10 @@ from kingslayer.checkers import of_every_run
 from kingslayer.config import RunConfig
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.run.judge import judge
-from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.run.store import HISTORY
 from kingslayer.history import History
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.verdict import Summary
@@ -39,15 +38,13 @@ def run(config: RunConfig, folder: Path) -> tuple[Summary, History]:
     async def drive() -> None:
         cluster = Cluster(session.backend, session.system, config.node_names())
         await cluster.up(session.paths)
-        await cluster.boot()
-        recorder = Recorder(path, virtual_time.now_ns)
-        stop = Stop()
-        whole = Run(cluster, session.fill(config), workload, plan_run(config), folder, told, stop)
-        await whole.record(RunFolder(folder), recorder)
-        recorder.close()
+        subject = ClusterSubject(cluster, session.fill(config), workload, plan_run(config))
+        whole = Run(subject, folder, told, clock_ns=virtual_time.now_ns)
+        await whole.record()
+        (whole.folder.path / HISTORY).replace(path)
         await cluster.down()
-        if stop.error is not None:
-            raise stop.error
+        if whole.stop.error is not None:
+            raise whole.stop.error
 
     virtual_time.run(drive())
     history = History.load(path)

@@ -1,0 +1,17 @@
+"""What the run of a program is judged by."""
+
+from __future__ import annotations
+
+import math
+
+from kingslayer.checkers.every_run.stats import OK_MIN, Stats
+from kingslayer.config import RunRecord
+from kingslayer.harness.maelstrom.options import Options
+from kingslayer.harness.maelstrom.workloads import checkers_for
+from kingslayer.harness.run.judge import Criteria
+
+
+def criteria(record: RunRecord) -> Criteria:
+    """Return the checkers of a run's workload. Maelstrom's tutorial has runs with ten requests, or none: they pass."""
+    min_ok = min(OK_MIN, math.ceil(record.config.rate * record.config.time_limit_s / 3))
+    return Criteria(lambda: checkers_for(Options.parse({"bin": ""} | record.settings)), Stats(min_ok=min_ok))
