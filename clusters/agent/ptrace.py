@@ -37,10 +37,12 @@ EVENT_STOP = 128
 WAIT_ALL = 0x40000000  # __WALL: threads too
 RAX, RDI, RSI, ORIG_RAX = 10, 14, 13, 15  # x86_64's other registers, for visits
 NO_SYSCALL = (1 << 64) - 1
-STEPS_MAX, STOPS_MAX = 20_000, 1000
+STEPS_MAX, STOPS_MAX = 2000, 1000
 GETPID, RESTART_SYSCALL = 39, 219
 RESTARTS = {NO_SYSCALL - 511: 0, NO_SYSCALL - 512: 0, NO_SYSCALL - 513: 0, NO_SYSCALL - 515: RESTART_SYSCALL}
 """By the kernel-internal result of an interrupted system call, the number of the call that resumes it; 0 repeats it."""
+NEVER_WAIT = frozenset((14, 15, GETPID, 96, 131, 186, 201, 228, 234))
+"""rt_sigprocmask, rt_sigreturn, getpid, gettimeofday, sigaltstack, gettid, time, clock_gettime and tgkill."""
 SYSCALL_CODE = b"\x0f\x05"
 RED_ZONE_BYTES = 128
 FRAME_BYTES = 32 << 10  # of a stack, above its pointer; a signal handler's frame is in there
@@ -170,16 +172,27 @@ class Stopped:
         ptrace(request, tid, NT_PRSTATUS, ctypes.addressof(vector))
 
     def step(self, tid: int, done: Callable[[int], bool]) -> None:
-        """Let one thread run, instruction by instruction, until `done` returns True for it.
+        """Let one thread run, instruction by instruction, until `done` returns True for it, for at most STEPS_MAX.
 
-        Raises:
-            Refused: that takes more than STEPS_MAX instructions.
+        It stops short of a system call that may wait: all other threads are stopped, so nothing might wake it. Only a
+        stopped thread can be detached, and one that is left in a step dies of SIGTRAP. So no alarm interrupts a step.
         """
         for _ in range(STEPS_MAX):
-            if done(tid):
+            if done(tid) or self._may_wait(tid):
                 return
-            self._go_on(tid, SINGLESTEP, signal.SIGTRAP)
-        raise Refused(f"thread {tid} is still in the way after {STEPS_MAX} instructions")
+            try:
+                signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+                self._go_on(tid, SINGLESTEP, signal.SIGTRAP)
+            finally:
+                signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
+
+    def _may_wait(self, tid: int) -> bool:
+        """Return whether the thread's next step begins or resumes a system call that may wait."""
+        registers = self.registers(tid)
+        if registers[ORIG_RAX] != NO_SYSCALL and registers[RAX] in RESTARTS:
+            return True
+        is_call = os.pread(self.memory, len(SYSCALL_CODE), registers[self.architecture.pc]) == SYSCALL_CODE
+        return is_call and registers[RAX] not in NEVER_WAIT
 
     def visit(self, code: bytes, place: int, marker: int) -> tuple[int, bytes]:
         """Let one of the threads run other code until it makes a certain system call.
@@ -247,7 +260,7 @@ class Stopped:
         """Return the addresses from `start` to before `end` at which a thread is, or to which it may return.
 
         A signal handler returns to an address on the stack. Other words there may look like such an address, and are
-        returned, too.
+        returned, too. Go keeps the frames of handlers that have long returned next to the stacks of sleeping threads.
         """
         registers = self.registers(tid)
         stack = os.pread(self.memory, FRAME_BYTES, registers[self.architecture.sp] & ~7)

@@ -181,8 +181,8 @@ class Target:
             os.close(memory)
 
     def intact(self) -> bool:
-        """Return whether its vDSO is the kernel's, byte for byte."""
-        return self.read() == self.image.original
+        """Return whether its vDSO is the kernel's, byte for byte, but for code of ours to which nothing jumps."""
+        return self.read()[: self.image.payload] == self.image.original[: self.image.payload]
 
     def patched(self) -> bool:
         """Return whether its vDSO has our whole patch, in this version."""
@@ -209,22 +209,25 @@ class Target:
         Raises:
             Refused: its vDSO is not the kernel's, or a thread never leaves its clock functions.
         """
-        if not self.intact():
+        image, code, jumps = self.image.skewed(), (self.image.payload, self.image.probe), self.image.jumps()
+        if self.read() != self.image.original:
             self.restore()
-        image = self.image.skewed()
-        code, jumps = (self.image.payload, self.image.probe), self.image.jumps()
-        self._replace(image, [code, *jumps], jumps)
+        left = self.read()[self.image.payload : self.image.count]
+        is_harmless = any(left == each[self.image.payload : self.image.count] for each in (image, self.image.original))
+        if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
+            raise Refused(f"a thread of process {self.pid} never leaves its clock functions")
 
     def restore(self) -> None:
         """Restore the kernel's bytes. Must be called in `ptrace.in_child`.
 
-        The jumps to our code are removed first. Then the threads that are still in our code leave it by themselves.
+        The jumps to our code are removed first; no thread can be in the middle of one. Our code stays if a sleeping
+        thread may return to it. It lies in unused bytes, and nothing enters it any more.
 
         Raises:
-            Refused: see `patch`.
+            Refused: its vDSO is not the kernel's.
         """
-        code, jumps = (self.image.payload, self.size), self.image.jumps()
-        self._replace(self.image.original, jumps, jumps)
+        code = (self.image.payload, self.size)
+        self._replace(self.image.original, self.image.jumps(), [])
         self._replace(self.image.original, [code], [code])
 
     def clocks(self) -> dict[str, tuple[int, int, int]]:
@@ -253,7 +256,7 @@ class Target:
         seconds, rest = struct.unpack("<qq", timespec)
         return seconds * 10**9 + rest, before, after
 
-    def _replace(self, image: bytes, pieces: Sequence[tuple[int, int]], busy: Sequence[tuple[int, int]]) -> None:
+    def _replace(self, image: bytes, pieces: Sequence[tuple[int, int]], busy: Sequence[tuple[int, int]]) -> bool:
         """Copy pieces of an image into the process, at a moment when no thread is in a place that changes.
 
         A thread may stand at the start of a jump, since it has not begun that yet. We wait for such a moment, because
@@ -264,6 +267,9 @@ class Target:
             image: the bytes to copy from.
             pieces: the places to copy, in this order, as (start, end).
             busy: the places in which no thread may be.
+
+        Returns:
+            Whether there was such a moment.
         """
 
         jumps = self.image.jumps()
@@ -289,6 +295,6 @@ class Target:
                 if all(map(is_out, stopped.tids)):
                     for first, last in pieces:
                         poke(stopped.memory, image[first:last], self.start + first)
-                    return
+                    return True
             time.sleep(RETRY_S)
-        raise Refused(f"a thread of process {self.pid} never leaves its clock functions")
+        return False

@@ -153,6 +153,42 @@ def test_a_vdso_that_is_not_the_kernels_is_refused(start: Start) -> None:
     assert near(server.offset_ns(), 0)
 
 
+SLEEPER = """
+import ctypes, sys
+start = next(int(line.split("-")[0], 16) for line in open("/proc/self/maps") if "[vdso]" in line)
+print("up", flush=True)
+byte, word = ctypes.create_string_buffer(1), ctypes.c_ulong(start + int(sys.argv[1]))
+while ctypes.CDLL(None).syscall(0, 0, byte, 1, 0, 0, 0, word, word) == 1:
+    print(1, flush=True)
+"""
+"""It sleeps in read(2) with an address in its vDSO on its stack, as Go leaves it there after a signal."""
+
+
+def test_a_dead_frame_above_a_sleeping_thread_harms_nobody(start: Start) -> None:
+    """If a sleeper's stack seems to return into our code, skews still come and go, and the process lives."""
+    server = start([sys.executable, "-c", SLEEPER, str(Image.own().payload + 7)])
+    clock = clock_of(server)
+    for _ in range(2):
+        until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
+        clock.do_skew([(1000, HOUR_NS, 0)], ["realtime"])
+        assert near(clock.do_read()[0]["readings"]["realtime"]["offset_ns"], HOUR_NS, 10**9)
+        assert clock.restore() == ""
+        (look,) = clock.do_read()
+        assert look["intact"]
+        assert near(look["readings"]["realtime"]["offset_ns"], 0, 10**9)
+        assert server.tells() == [1]
+
+
+def test_a_sleeper_that_may_return_into_a_jump_is_left_alone(start: Start) -> None:
+    """The skew is refused, nothing is changed, and the process lives."""
+    server = start([sys.executable, "-c", SLEEPER, str(Image.own().jumps()[0][0] + 1)])
+    until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
+    with pytest.raises(Refused, match="never leaves its clock functions"):
+        clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
+    assert kernels_bytes(server.pid)
+    assert server.tells() == [1]
+
+
 VFORK = "import ctypes, time; print('up', flush=True); ctypes.CDLL(None).syscall(58) or time.sleep(600)"
 
 
