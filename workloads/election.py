@@ -23,10 +23,14 @@ from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, n
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 WATCH_SHARE: Final = 0.25
-"""How long a watch lasts, as a share of the time to live. An operation may take longer than that."""
+"""How long a watch lasts, as a share of the time to live."""
 
 STUCK_TTLS: Final = 5.0
 """After the last heal, an election that nobody wins for this many times to live is stuck."""
+
+QUICK_TRIES: Final = 3
+PAUSE_MIN_S: Final = 3.0
+"""The pause after so many final campaigns that failed, at least. A service may have raised a short time to live."""
 
 OBSERVERS: Final = 0.5
 """How often a process observes an election instead of campaigning."""
@@ -118,8 +122,9 @@ class ElectionWorkload(HoldingWorkload):
 
     def final(self) -> Generator:
         """Win every election once more, then ask who leads. The pause lets a campaign that was cut off run out."""
-        campaign = limit(1, calls(lambda _: self._campaign()))
-        tries = until_ok(repeat(then(campaign, sleep(1.5 * self.ttl_s))))
+        campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self.ttl_s
+        quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
+        tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
         return on_keys(lambda: self._keys, 1, lambda _: then(tries, retry(Call("leader"))))
 
     def checkers(self) -> Sequence[Checker]:
@@ -144,4 +149,5 @@ class ElectionWorkload(HoldingWorkload):
         for _ in range(random.randint(1, 6)):
             yield Call("leader", key)
             yield random.uniform(0, 0.1) * self.ttl_s
-        yield Call("watch", key, {"for_s": round(WATCH_SHARE * self.ttl_s, 3)})
+        for_s = round(WATCH_SHARE * self.ttl_s, 3)
+        yield Call("watch", key, {"for_s": for_s}, for_s)

@@ -22,6 +22,9 @@ LATE_TTLS: Final = 2.0
 """A lock that still exists this many times the longest TTL after its end is late. A new leader may prolong it a
 little."""
 
+LATE_MIN_S: Final = 2.0
+"""However short a TTL is, a service may look for expired locks only once a second or so."""
+
 PAUSE_S: Final = 0.1
 """Mean time between two tries. If clients tried all the time, a waiting `acquire` would never get a lock."""
 
@@ -128,7 +131,7 @@ class LockWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""
         free = Liveness(("try_acquire",), max(STUCK_S, self.ttl_s + self.late_s), exclusive=("acquire", "try_acquire"))
-        return (MutualExclusion(), LockLeases(late_s=self.late_s), free)
+        return (MutualExclusion(), LockLeases(late_s=max(self.late_s, LATE_MIN_S)), free)
 
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""

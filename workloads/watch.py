@@ -225,7 +225,7 @@ class WatchWorkload:
             known.newest + random.randrange(1, AHEAD_MAX),
         )
         start = None if known.from_now else random.choice(starts)
-        return Call("watch", prefix, {"start": start, "seconds": seconds})
+        return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
     def _look(self, random: Random) -> Call:
         revision = self._known.newest - KEPT
@@ -235,7 +235,7 @@ class WatchWorkload:
 
     def _last(self, prefix: str) -> Call:
         if self._known.from_now:
-            return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX})
+            return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         start, until = self._known.compacted, self._known.written.get(prefix, 0)
         asked: dict[str, Any] = {"start": start, "seconds": FINAL_WATCH_S}
-        return Call("watch", prefix, asked | {"until": until} if until >= start else asked)
+        return Call("watch", prefix, asked | {"until": until} if until >= start else asked, FINAL_WATCH_S)

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Any, Final
 
 import msgspec
+from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.words import seconds, show
@@ -40,7 +41,8 @@ class Liveness:
     clients never left their node, as before version 0.2.0, that node must have done the operation earlier, unless no
     node has. Tries that timed out sooner than PATIENCE_NS do not count, and neither do tries that began before a
     machine's last stall was over. The verdict is unknown if no try succeeded, and the tries prove nothing because of
-    short timeouts, of a node that was not asked, or of a mistake in the client's code.
+    short timeouts, of a node that was not asked, of a time to live that the service never granted, or of a mistake in
+    the client's code.
 
     Args:
         fs: the operations' names.
@@ -96,6 +98,8 @@ class Liveness:
                 continue
             if held & {place[1], None} and any(each.outcome == "fail" for each in tried):
                 notes.append(_undecided(tried, "an operation of unknown outcome may have taken it"))
+            elif _asks_too_much(history, tried):
+                unknown.append(_undecided(tried, "the service never granted this time to live (change ttl_s)"))
             elif self._is_refused_by_cluster(history, begin, tried):
                 stuck.append(_stuck(begin, tried))
             else:
@@ -129,6 +133,18 @@ def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
     asked, last = {each.invocation.node for each in tried}, tried[-1].invocation
     calls = (each.invocation for each in history.operations() if each.answer)
     return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
+
+
+def _asks_too_much(history: History, tried: list[Operation]) -> bool:
+    """Return whether the tries ask for a time to live that was never granted, and no refusal names a holder."""
+
+    def ttl_s(operation: Operation) -> Any:
+        value = operation.invocation.value
+        return value.get("ttl_s") if isinstance(value, dict) else None
+
+    if ttl_s(tried[0]) is None or any(each.completion and each.completion.observed is not UNSET for each in tried):
+        return False
+    return not any(each.answer and ttl_s(each) == ttl_s(tried[0]) for each in history.operations())
 
 
 def _stuck(begin: Op, tried: list[Operation]) -> Finding:

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, Lifetime, QuietPeriods, contradictions
+from kingslayer.checkers.leases.lifetimes import SECOND_NS, Lifetime, QuietPeriods, contradictions, kept_promises
 from kingslayer.checkers.words import seconds, show
 from kingslayer.errors import HistoryError
 from kingslayer.history import History, Operation
@@ -72,11 +72,11 @@ class LeasedKeys:
         Raises:
             HistoryError: events do not pair, or an operation's value is not as described.
         """
-        quiet = QuietPeriods(history)
+        quiet, leases = QuietPeriods(history), list(_leases(history))
         found: list[Finding] = []
-        for lease in _leases(history):
+        for lease in leases:
             found += [*contradictions(lease.life, quiet, self._late_ns), *lease.invented]
-        proved = "No key was lost before its lease expired, and no key outlived its lease."
+        proved = kept_promises("key", (lease.life for lease in leases))
         return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved)
 
 

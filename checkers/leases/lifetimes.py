@@ -95,6 +95,11 @@ class Lifetime:
         """The time to live, for messages."""
         return f"{self.ttl_ns / SECOND_NS:g} s"
 
+    @property
+    def was_seen_to_expire(self) -> bool:
+        """Whether the service told of its end before anybody had asked for the end."""
+        return any(all(each is gone or each.begin_ns > gone.end_ns for each in self.releases) for gone in self.gone)
+
     def exists_until_ns(self, renewal: Operation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
         return renewal.begin_ns + int(self.ttl_ns * (1 - CLOCKS_AGREE))
@@ -168,6 +173,13 @@ def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int) -> list[Fi
     early = _ended_early(life)
     found = (early and _lost(life, *early), _revived(life, early), _late(life, quiet, late_ns))
     return [finding for finding in found if finding]
+
+
+def kept_promises(what: str, lives: Iterable[Lifetime]) -> str:
+    """Return what leases without an anomaly show about a "lock" or a "key". If none expired, they show less."""
+    if any(life.was_seen_to_expire for life in lives):
+        return f"No {what} was lost before its lease expired, and no {what} outlived its lease."
+    return f"No {what} was lost before its lease expired; no lease was seen to expire."
 
 
 def _ended_early(life: Lifetime) -> tuple[Operation, Operation] | None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, CertainHold, Hold, holds
-from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions
+from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions, kept_promises
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import History
 from kingslayer.verdict import Verdict
@@ -55,17 +55,17 @@ class LockLeases:
         Raises:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
-        quiet = QuietPeriods(history)
+        quiet, locks = QuietPeriods(history), holds(history, LOCKS).values()
         found = [
             finding
-            for held in holds(history, LOCKS).values()
+            for held in locks
             for finding in (
                 *(finding for hold in held for finding in contradictions(hold.life, quiet, self._late_ns)),
                 *_expired_grants(held),
                 *_early_grants(held),
             )
         ]
-        proved = "No lock was lost before its lease expired, and no lock outlived its lease."
+        proved = kept_promises("lock", (hold.life for held in locks for hold in held))
         return verdict_of(self.name, first_of_each(found, "key", "kind"), engine=ENGINE, proved=proved)
 
 

@@ -54,11 +54,12 @@ class MutualExclusion:
             for held in locks
             for finding in (*_double_grants(held), *_same_tokens(held), *_smaller_tokens(held), *_stale_writes(held))
         ]
+        has_tokens = any(sum(hold.token is not None for hold in held) > 1 for held in locks)
         return verdict_of(
             self.name,
             first_of_each(found, "key", "kind"),
             engine=ENGINE,
-            proved="No two clients held a lock at the same time, and fencing tokens only grew.",
+            proved=f"No two clients held a lock at the same time{', and fencing tokens only grew' * has_tokens}.",
             reasons=unsafe_writes(locks),
         )
 

@@ -29,6 +29,9 @@ BACK_OFF_MAX_S: Final = 0.1
 RESIDENT_PAUSE_S: Final = 0.25
 """How often a client that stays at a follower asks it again."""
 
+LASTING_MARGIN_S: Final = 0.15
+"""How long an operation that lasts on purpose has at least for its beginning and its end."""
+
 OPEN_MIN_S: Final = 1.0
 """How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
 time would say nothing about the system."""
@@ -116,7 +119,7 @@ class Worker:
         raised: Exception | None = None
         refusal: Definite | None = None
         outcome: EventType = "ok"
-        self._begin("invoke", started_ns)
+        self._begin("invoke", started_ns, call.lasts_s and call.lasts_s + LASTING_MARGIN_S)
         try:
             value = await contained(self._client.invoke, call)
         except Definite as reason:

@@ -94,11 +94,16 @@ _PLAIN = {int, str, type(None)}
 
 
 class Call(msgspec.Struct, frozen=True, gc=False):
-    """An operation that a generator gives to a client."""
+    """An operation that a generator gives to a client.
+
+    Attributes:
+        lasts_s: how long it takes on purpose, as a watch does. Its timeout is never shorter than that.
+    """
 
     f: str
     key: Any = None
     value: Any = None
+    lasts_s: float = 0.0
 
 
 class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):

@@ -92,15 +92,15 @@ def test_a_client_that_is_closed_still_holds_what_it_held(node: LocalNode, key: 
     asyncio.run(main())
 
 
-def test_a_time_to_live_that_zookeeper_does_not_give_is_refused(node: LocalNode, key: str) -> None:
-    """Sessions live for two to twenty ticks. A client refuses any other time instead of accepting a different one."""
+def test_a_grant_never_has_a_shorter_time_to_live_than_was_asked_for(node: LocalNode, key: str) -> None:
+    """A time below the server's minimum is raised and told. One above its maximum is refused."""
 
     async def main() -> None:
         async with opened(node) as (lock, other):
-            for ttl_s in (0.1, 3600.0):
-                with pytest.raises(Definite, match="session live for"):
-                    await lock.try_acquire(key, ttl_s)
-            assert (await other.try_acquire(key, 5.0)).token
+            with pytest.raises(Definite, match="session live for"):
+                await lock.try_acquire(key, 7200.0)
+            assert (await other.try_acquire(key, 12.0)).ttl_s == 12.0
+            assert (await other.try_acquire(f"{key} brief", 0.1)).ttl_s == 1.0
 
     asyncio.run(main())
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.clusters.systems.consul.connection import path_of
-from kingslayer.clusters.systems.consul.sessions import Sessions
+from kingslayer.clusters.systems.consul.sessions import TTL_MIN_S, Sessions
 from kingslayer.clusters.systems.shared.locks import Held, PolledLock
 from kingslayer.errors import Definite
 from kingslayer.facets import Grant
@@ -18,13 +18,14 @@ class ConsulLock(Sessions, PolledLock):
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Begin a session and lock the key with it."""
+        ttl_s = max(ttl_s, TTL_MIN_S)
         session = await self.begin(ttl_s)
         try:
             entry = await self.take(_SPACE, key, b"", session)
         except Held:
             await self.end(session)
             raise
-        return Grant(key, {"session": session, "ttl_s": ttl_s}, entry.lock_index)
+        return Grant(key, {"session": session, "ttl_s": ttl_s}, entry.lock_index, ttl_s)
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Renew the session."""

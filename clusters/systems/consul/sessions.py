@@ -10,6 +10,7 @@ end them when the gossip of their node fails.
 from __future__ import annotations
 
 import base64
+from typing import Final
 
 import msgspec
 
@@ -17,6 +18,9 @@ from kingslayer.clusters.systems.consul.connection import Connection, Entry, des
 from kingslayer.clusters.systems.shared.http import Reply
 from kingslayer.clusters.systems.shared.locks import Held
 from kingslayer.errors import Definite, Indefinite, OpError
+
+TTL_MIN_S: Final = 0.5
+"""The servers refuse a shorter time to live: see session_ttl_min in system.py."""
 
 
 class _Session(msgspec.Struct):
@@ -38,13 +42,13 @@ class Sessions(Connection):
         """Begin a session and return its id.
 
         Args:
-            ttl_s: its time to live, in seconds.
+            ttl_s: its time to live, in seconds. It is raised to TTL_MIN_S.
             removes: its end removes the keys that it holds.
 
         Raises:
             Definite: there is no session, or its id is unknown: it will never hold anything.
         """
-        wanted = {"TTL": f"{round(ttl_s * 1000)}ms", "LockDelay": "0s", "Checks": [], "NodeChecks": []}
+        wanted = {"TTL": f"{round(max(ttl_s, TTL_MIN_S) * 1000)}ms", "LockDelay": "0s", "Checks": [], "NodeChecks": []}
         wanted |= {"Behavior": "delete"} if removes else {}
         try:
             reply = await self.put("/v1/session/create", encode(wanted))

@@ -3,10 +3,13 @@
 The message is stored only if the key has no message, or one that says that the lock was released. Its revision is the
 fencing token; revisions grow with every message of the bucket. To extend a lock, the client replaces the message. The
 stream's leader answers alone whether a grant is still valid.
+
+NATS cuts a time to live off to whole seconds. So the client rounds it up, and the grant tells the result.
 """
 
 from __future__ import annotations
 
+import math
 import secrets
 from typing import Final
 
@@ -16,7 +19,6 @@ from kingslayer.clusters.systems.shared.locks import Held, PolledLock
 from kingslayer.errors import Definite, OpError
 from kingslayer.facets import Grant
 
-TTL_MIN_S: Final = 1.0
 TTL: Final = "Nats-TTL"
 _RELEASED: Final = b""
 
@@ -36,7 +38,7 @@ class NatsLock(Connection, PolledLock):
             if refused.code in WRONG_LAST_SEQUENCES:
                 raise Held("another client was faster") from None
             raise
-        return Grant(key, number, token)
+        return Grant(key, number, token, math.ceil(ttl_s))
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Replace the grant's message by a new one."""
@@ -44,7 +46,7 @@ class NatsLock(Connection, PolledLock):
 
     async def release(self, grant: Grant) -> bool:
         """Replace the grant's message by one that says that the lock was released."""
-        return await self._replace(grant, _RELEASED, TTL_MIN_S)
+        return await self._replace(grant, _RELEASED, 1)
 
     async def is_held(self, grant: Grant) -> bool:
         """Ask whether the key's last message is the grant's."""
@@ -65,9 +67,7 @@ class NatsLock(Connection, PolledLock):
         return True
 
     async def _store(self, key: str, data: bytes, revision: int, ttl_s: float) -> int:
-        if ttl_s < TTL_MIN_S:
-            raise Definite(f"NATS lets a message live for at least {TTL_MIN_S:g} s, not {ttl_s:g} s")
-        headers = {EXPECTED: str(revision), TTL: f"{round(ttl_s * 1000)}ms"}
+        headers = {EXPECTED: str(revision), TTL: f"{math.ceil(ttl_s)}s"}
         return await self.publish(subject_of("lock", key), data, headers)
 
     async def _read(self, key: str) -> tuple[bytes | None, int]:

@@ -21,7 +21,7 @@ class ZooKeeperLeases(Sessions):
     async def grant(self, ttl_s: float) -> Lease:
         """Begin a session. If its reply is lost, nothing will ever be attached to it."""
         session, _ = await self.begin(ttl_s)
-        return Lease(session, ttl_s)
+        return Lease(session, session["ttl_s"])
 
     async def keep_alive(self, lease: Any) -> bool:
         """Renew the session."""

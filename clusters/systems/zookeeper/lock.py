@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kingslayer.clusters.systems.zookeeper.connection import BARRIER, path_of
-from kingslayer.clusters.systems.zookeeper.sessions import Sessions
+from kingslayer.clusters.systems.zookeeper.sessions import Id, Sessions
 from kingslayer.facets import Grant
 
 
@@ -12,11 +12,11 @@ class ZooKeeperLock(Sessions):
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
         """Wait until the node can be created."""
-        return Grant(key, *await self.take(_path(key), b"", ttl_s, wait=True))
+        return _grant(key, *await self.take(_path(key), b"", ttl_s, wait=True))
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Create the node if it does not exist."""
-        return Grant(key, *await self.take(_path(key), b"", ttl_s, wait=False))
+        return _grant(key, *await self.take(_path(key), b"", ttl_s, wait=False))
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Renew the session."""
@@ -30,6 +30,10 @@ class ZooKeeperLock(Sessions):
         """Read linearizably whether the node is still the one that was created."""
         found = await self.get(_path(grant.key), BARRIER)
         return found is not None and bool(found[1].czxid == grant.token)
+
+
+def _grant(key: str, session: Id, token: int) -> Grant:
+    return Grant(key, session, token, session["ttl_s"])
 
 
 def _path(key: str) -> str:

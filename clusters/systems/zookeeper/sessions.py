@@ -44,11 +44,10 @@ class Sessions(Connection):
         await super().close()
 
     async def begin(self, ttl_s: float) -> tuple[Id, Session]:
-        """Begin a session.
+        """Begin a session. Its id tells its time to live, which is longer if `ttl_s` is below the server's minimum.
 
         Raises:
-            Definite: there is none, or ZooKeeper chose another time to live. Nothing will ever depend on such a
-            session.
+            Definite: there is none, or ZooKeeper chose a shorter time. Nothing will ever depend on that session.
         """
         session = Session()
         try:
@@ -56,11 +55,11 @@ class Sessions(Connection):
         except OSError as error:
             raise Definite(f"no session: {error}") from None
         number, password = session.identity
-        if abs(session.timeout_s - ttl_s) > 0.001:
+        if session.timeout_s < ttl_s - 0.001:
             session.abort()
             raise Definite(f"ZooKeeper lets a session live for {session.timeout_s:g} s, not {ttl_s:g} s")
         self._held[number] = session
-        return {"session": number, "password": password.hex(), "ttl_s": ttl_s}, session
+        return {"session": number, "password": password.hex(), "ttl_s": session.timeout_s}, session
 
     async def take(self, path: str, data: bytes, ttl_s: float, *, wait: bool) -> tuple[Id, int]:
         """Create an ephemeral node in a new session; return the session and the id of the creating transaction.
@@ -85,7 +84,7 @@ class Sessions(Connection):
                         raise
                     if not wait:
                         raise Held("another client holds it") from None
-                await _until_removed(session, path, ttl_s / PINGS_PER_TTL)
+                await _until_removed(session, path, session.timeout_s / PINGS_PER_TTL)
         except Definite:
             await self._end_idle(id_)
             raise

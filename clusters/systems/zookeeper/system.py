@@ -19,6 +19,8 @@ ELECTION_PORT: Final = 3888
 TICK_MS: Final = 500
 INIT_TICKS: Final = 10
 SYNC_TICKS: Final = 4
+SESSION_MAX_MS: Final = 3_600_000
+"""The longest time to live that a workload can ask for. By default ZooKeeper cuts a session off at 20 ticks."""
 ELECTION_CONNECT_MS: Final = 500
 
 EPOCH_FILE: Final = "data/version-2/currentEpoch"
@@ -150,7 +152,7 @@ async def _configure(node: Node, number: int, nodes: Sequence[Node], settings: M
     lines = [
         *(f"{name}={value}" for name, value in settings.items()),
         f"minSessionTimeout={2 * TICK_MS}",
-        f"maxSessionTimeout={20 * TICK_MS}",
+        f"maxSessionTimeout={SESSION_MAX_MS}",
         f"initLimit={INIT_TICKS}",
         f"syncLimit={SYNC_TICKS}",
         f"dataDir={node.folder}/data",

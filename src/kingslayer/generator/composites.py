@@ -211,7 +211,7 @@ class _OnKeys(Source):
             found = source.next(context)
             context.workers = workers
             if type(found) is Call:
-                return Call(found.f, key, found.value)
+                return Call(found.f, key, found.value, found.lasts_s)
             if found is not None:
                 return found
             self._current.pop(group)
