@@ -24,14 +24,15 @@ _INDENT = 9
 def trial(system: str, **flags: Any) -> int:
     """Find mistakes in the code that tests a system.
 
-    This starts one node of SYSTEM (see `kingslayer run`), calls each method of each facet once, and loses requests and
-    replies to see whether the clients send anything twice. It takes some seconds, and leaves nothing behind.
+    This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
+    facet once, and loses requests and replies to see whether the clients send anything twice. It takes some seconds,
+    and leaves nothing behind.
     """
     from kingslayer.errors import ContractError
     from kingslayer.harness.cluster.configure import configure
-    from kingslayer.harness.trial.run import try_system
+    from kingslayer.harness.trial.run import NODES, try_system
 
-    config = configure(system, flags | {"nodes": 1, "seed": 0})
+    config = configure(system, flags | {"nodes": NODES, "seed": 0})
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())

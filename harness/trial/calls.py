@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -39,6 +39,7 @@ class Calls:
 
     Args:
         name: of the facet, such as "lock" or "lock=recipe".
+        nodes: the names of the cluster's nodes.
 
     Attributes:
         kind: the name without the variety.
@@ -48,8 +49,9 @@ class Calls:
         skipped: what could not be tried, with the reason.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, nodes: Sequence[str] = ("n1",)) -> None:
         self.name = name
+        self.nodes = nodes
         self.kind = name.partition("=")[0]
         self.key = f"try {name}"
         self.mistakes: dict[str, list[Mistake]] = {}

@@ -1,4 +1,4 @@
-"""For each facet, calls of all its methods on a calm cluster of one node, with the answers that its rules demand."""
+"""For each facet, calls of all its methods through one node of a calm cluster, with the answers that it must give."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from msgspec import UNSET
 from kingslayer.errors import Definite
 from kingslayer.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
+from kingslayer.plain_values import plain
 
 TTL_S: Final = 10.0
 SPARE: Final = "127.1.0.1"
@@ -144,14 +145,15 @@ async def _state(calls: Calls, tasks: Any) -> str | None:
 async def try_membership(calls: Calls, make: Make) -> None:
     """List the members, and let one join that does not vote."""
     one = await calls.open(make)
-    names = [member.name for member in await calls.call("members", one)]
-    calls.equal("members", names, ["n1"], "as the names of the members")
-    calls.equal("health", [member.name for member in await calls.call("health", one)], names, "as the names")
-    calls.equal("leader", await calls.call("leader", one), "n1", "on a cluster of one node")
+    names = sorted(member.name for member in await calls.call("members", one))
+    calls.equal("members", names, sorted(calls.nodes), "as the names of the members")
+    calls.equal("health", sorted(member.name for member in await calls.call("health", one)), names, "as the names")
+    leader = await calls.call("leader", one)
+    calls.require("leader", leader in calls.nodes, f"returned {leader!r}, which is the name of no node")
     with calls.noting("join"), suppress(Definite):  # a new cluster may refuse changes for some time
         joined = await one.join(SPARE, SPARE, False)
         calls.equal("join", joined.name, SPARE, "as the name of the new member")
-        calls.equal("leave", await calls.call("leave", one, SPARE), joined.id, "as the id that the member had")
+        calls.equal("leave", await calls.call("leave", one, SPARE), plain(joined.id), "as the id that the member had")
     await calls.call("close", one)
 
 

@@ -1,4 +1,4 @@
-"""Tries a system: boots one node, calls each method of each facet, and proves that requests are sent once."""
+"""Tries a system: boots a cluster, calls each method of each facet, and proves that requests are sent once."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, cast
 
+from msgspec.structs import replace
+
 from kingslayer.config import RunConfig
-from kingslayer.errors import ClusterError
+from kingslayer.errors import ClusterError, HarnessError
 from kingslayer.facets import Facet
 from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
 from kingslayer.harness.cluster.client_processes.child import Address
@@ -27,13 +29,17 @@ from kingslayer.harness.trial.calls import Calls, Stopped, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
 from kingslayer.harness.trial.node_relays import Proxies, ports_of
+from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.protocols import Node
+from kingslayer.reports.words import amount
 
 LIMIT_S: Final = 180.0
 BLOCK_S: Final = 1.0
 """How long the clients' code may block the event loop."""
 
-NODE: Final = "n1"
+NODES: Final = 3
+"""The smallest cluster that has followers and a majority."""
+
 AT_ONCE: Final = 16
 """How many clients are held to the proof at the same time."""
 
@@ -42,17 +48,17 @@ Make = Callable[..., Facet]
 
 
 def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
-    """Boot one node, try every facet, and remove the node.
+    """Boot a cluster, try every facet, and remove the cluster. A system that refuses its size gets one node.
 
     Args:
-        config: its system, version, backend and options are used.
+        config: its system, version, nodes, backend and options are used.
         observer: receives the progress.
 
     Returns:
         For each facet what was called, and the mistakes.
 
     Raises:
-        HarnessError: the configuration is wrong, or the node does not start within LIMIT_S.
+        HarnessError: the configuration is wrong, or the system does not start within LIMIT_S.
     """
     logging.getLogger("asyncio").setLevel(logging.ERROR)  # it warns of writes to connections that the proxy has cut
     check_options(config)
@@ -61,26 +67,58 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
     async def whole() -> Sequence[Calls]:
         stop = Stop()
         with stopped_by_signals(stop, observer.warn, may_block_s(session.system)) as watchdog:
-            async with session.cluster(config, stop) as cluster:
-                observer.phase("booting 1 node")
-                return await unless(stop, _try(cluster, config, observer, watchdog))
+            for count in dict.fromkeys((config.nodes, 1)):
+                async with session.cluster(replace(config, nodes=count), stop) as cluster:
+                    if (tried := await unless(stop, _try(cluster, config, observer, watchdog))) is not None:
+                        return tried
+            raise AssertionError("one node boots, or raises")
 
     return run_loop(whole())
 
 
-async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog) -> Sequence[Calls]:
+async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog) -> Sequence[Calls] | None:
+    """Return what was found; None if the system may have only one node."""
     try:
         async with asyncio.timeout(LIMIT_S):
-            await cluster.boot()
+            if not await _boot(cluster, observer):
+                return None
             watchdog.only_interrupt(BLOCK_S)
-            clients = {name: partial(_client, name, cluster, config) for name in _varieties(cluster)}
-            tried = {name: await _call(name, make, observer) for name, make in clients.items()}
+            node, answers = await _serving_node(cluster, config)
+            clients = {name: partial(_client, name, cluster, config, node) for name in _varieties(cluster)}
+            tried = {name: await _call(Calls(name, cluster.names), make, observer) for name, make in clients.items()}
+            for name, answered in answers.items():
+                note(tried[name], answered)
             observer.phase("losing requests and replies")
-            await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster)
+            await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
             return list(tried.values())
     except TimeoutError:
         message = f"{config.system} could not be tried within {LIMIT_S:g} s"
-        raise ClusterError(message, "one node should start in seconds: look for what its `boot` waits for") from None
+        raise ClusterError(message, "a cluster should start in seconds: look for what its `boot` waits for") from None
+
+
+async def _boot(cluster: Cluster, observer: Observer) -> bool:
+    """Return whether the cluster has booted. False: it has several nodes, and the system refused to start any."""
+    observer.phase(f"booting {amount(len(cluster.names), 'node')}")
+    try:
+        await cluster.boot()
+    except HarnessError as error:
+        if len(cluster.names) == 1 or any(node.starts for node in cluster.nodes.values()):
+            raise
+        observer.warn(f"{error.message}; trying one node")
+        return False
+    return True
+
+
+async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[str, Answers]]:
+    """Return the node that serves most facets, the leader if possible; and by facet how all nodes answered."""
+    answers = {
+        name: await ask_all(kind, partial(_client, name, cluster, config), cluster.names)
+        for name in _varieties(cluster)
+        if (kind := name.partition("=")[0]) in PROTOCOLS and len(cluster.names) > 1
+    }
+    leader = await cluster.leader()
+    best = max(cluster.names, key=lambda node: (sum(each[node] is None for each in answers.values()), node == leader))
+    return best, answers
 
 
 def _varieties(cluster: Cluster) -> list[str]:
@@ -89,21 +127,20 @@ def _varieties(cluster: Cluster) -> list[str]:
     return [name for name in names if not any(other.startswith(f"{name}=") for other in names)]
 
 
-def _client(name: str, cluster: Cluster, config: RunConfig, ip: str = "") -> Facet:
-    """Return a client of the node, or of what takes its place at this address."""
-    at, node = copy.copy(cluster), cluster.nodes[NODE]
+def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str = "") -> Facet:
+    """Return a client of a node, or of what takes its place at this address."""
+    at = copy.copy(cluster)
     if ip:
-        at.nodes = {NODE: cast(Node, Address(node.name, ip, node.folder))}
-    return at.facet(name, NODE, config.options)
+        at.nodes = {**cluster.nodes, node: cast(Node, Address(node, ip, cluster.nodes[node].folder))}
+    return at.facet(name, node, config.options)
 
 
-async def _call(name: str, make: Make, observer: Observer) -> Calls:
+async def _call(calls: Calls, make: Make, observer: Observer) -> Calls:
     """Call each method of a facet."""
-    calls = Calls(name)
     if calls.kind not in PROTOCOLS:
         calls.skipped.append(f"kingslayer knows no facet {calls.kind!r}; it knows {', '.join(PROTOCOLS)}")
         return calls
-    observer.phase(f"trying {name}")
+    observer.phase(f"trying {calls.name}")
     async with closing(make) as connect:
         with suppress(Stopped):
             await TRIALS[calls.kind](calls, connect)
@@ -113,9 +150,8 @@ async def _call(name: str, make: Make, observer: Observer) -> Calls:
     return calls
 
 
-async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster) -> None:
+async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: Node) -> None:
     """Prove that the clients send each request once."""
-    node = cluster.nodes[NODE]
     ports = [] if cluster.backend.name == SIMULATED else await ports_of(node)
     if not ports:
         for calls, _ in tried:

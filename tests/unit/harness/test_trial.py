@@ -16,8 +16,9 @@ from typing import Any
 
 import pytest
 
+from kingslayer.clusters.systems.memory import Memory
 from kingslayer.config import RunConfig
-from kingslayer.errors import Definite, Indefinite
+from kingslayer.errors import ClusterError, Definite, Indefinite
 from kingslayer.facets import Claim, Grant, Leadership, Task, TaskStatus
 from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
 from kingslayer.harness.signals.interrupt import stopped_by_signals
@@ -333,14 +334,38 @@ def test_a_slow_import_is_no_mistake(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert not any(proved(Imports, "register")["register"].mistakes.values())
 
 
-def tried(system: str) -> dict[str, Calls]:
+def tried(system: str, nodes: int = 1, **options: str) -> dict[str, Calls]:
     """Try a system; return what was found about each facet."""
-    return {calls.name: calls for calls in try_system(RunConfig(system=system, nodes=1), Silent())}
+    return {calls.name: calls for calls in try_system(RunConfig(system=system, nodes=nodes, options=options), Silent())}
 
 
-def test_every_method_of_every_facet_is_called() -> None:
-    """The system memory makes no mistake."""
-    found = tried("memory")
+def test_followers_that_do_not_say_why_they_refuse_get_advice(monkeypatch):
+    """That is no mistake, and the node that serves is tried."""
+    monkeypatch.setattr("kingslayer.clusters.systems.memory.facet.NotLeader", lambda leader: Definite("no"))
+    calls = tried("memory", 3, followers="refuse")["register"]
+    assert not any(calls.mistakes.values())
+    assert "raise kingslayer.NotLeader" in calls.skipped[0]
+
+
+class OneNodeOnly(Memory):
+    async def boot(self, nodes):
+        if len(nodes) > 1:
+            raise ClusterError("it has one node")
+        await super().boot(nodes)
+
+
+def test_a_system_that_refuses_three_nodes_gets_one():
+    """A single server can be tried without an option."""
+    assert tried(f"{__name__}:OneNodeOnly", 3)["register"].nodes == ["n1"]
+
+
+@pytest.mark.parametrize(
+    ("followers", "told"), [("forward", "every node serves"), ("refuse", "only the leader serves")]
+)
+def test_every_method_of_every_facet_is_called(followers, told) -> None:
+    """The system memory makes no mistake, whichever nodes serve."""
+    found = tried("memory", 3, followers=followers)
+    assert all(calls.proved[0].startswith(told) for calls in found.values())
     assert found.keys() == PROTOCOLS.keys()
     for name, calls in found.items():
         assert calls.mistakes.keys() == {"open", *methods(name), "close"}

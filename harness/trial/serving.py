@@ -1,0 +1,71 @@
+"""Finds a node that serves clients, and notes how the other nodes answer. In some systems only the leader serves."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from kingslayer.errors import NotLeader, OpError, describe, is_unexpected
+from kingslayer.facets import Facet
+from kingslayer.harness.signals.watchdog import Blocked
+from kingslayer.harness.trial.calls import CALL_S, Calls, closing
+from kingslayer.harness.trial.changes import CHANGES
+
+POLL_S: Final = 0.2
+
+Answers = Mapping[str, BaseException | None]
+"""By node, what a change raised there; None if it was made."""
+
+
+async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str]) -> Answers:
+    """Make a change through each node. While all nodes refuse, repeat that for up to CALL_S.
+
+    Args:
+        kind: of the facet.
+        make: makes a client of the node with this name, not opened yet.
+        nodes: their names.
+    """
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + CALL_S
+    while True:
+        raised = await asyncio.gather(*(_ask(kind, make, node) for node in nodes))
+        if loop.time() >= end_s or any(error is None or is_unexpected(error) for error in raised):
+            return dict(zip(nodes, raised, strict=True))
+        await asyncio.sleep(POLL_S)
+
+
+async def _ask(kind: str, make: Callable[[str], Facet], node: str) -> BaseException | None:
+    changes = CHANGES[kind]
+    change = changes.all[0]
+    async with closing(make) as connect:
+        try:
+            async with asyncio.timeout(CALL_S):
+                facet = connect(node)
+                await facet.open()
+                if kind == "membership":  # a new cluster may refuse changes of its members for some time
+                    await changes.ask(facet)
+                else:
+                    await change.prepare(facet, text := change.text())
+                    await change.invoke(facet, text)
+        except (Blocked, SystemExit, Exception) as error:  # the trial of the facet reports mistakes
+            return error
+    return None
+
+
+def note(calls: Calls, answers: Answers) -> None:
+    """Note how the nodes answered, if one of them served."""
+    serving = [node for node, error in answers.items() if error is None]
+    followers = [node for node, error in answers.items() if isinstance(error, NotLeader)]
+    others = {node: error for node, error in answers.items() if error is not None and node not in followers}
+    if len(serving) == len(answers):
+        calls.proved.append("every node serves")
+    elif serving and followers:
+        calls.proved.append(f"only the leader serves: {', '.join(followers)} raised NotLeader")
+    if serving and others:
+        first = next(iter(others.values()))
+        calls.skipped.append(
+            f"{serving[0]} served, but {', '.join(others)} did not: "
+            f"{first.error if isinstance(first, OpError) else describe(first)}. If only the leader serves, raise "
+            "kingslayer.NotLeader on the other nodes. Otherwise most clients stay with them, and a run tests little"
+        )
