@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple, cast
 
@@ -14,8 +15,8 @@ OPEN_TIMEOUT_S: Final = 0.5
 DOWNLOAD_BYTES_MAX: Final = 1 << 30
 DOWNLOAD_TIMEOUT_S: Final = 10.0
 
-_Head = tuple[int, str, int | None, bool]
-"""The fields of a Reply, with the body's size in place of the body: None if it comes in chunks."""
+_Head = tuple[int, str, int | None, bool, Mapping[str, str]]
+"""The fields of a Reply, with the body's size in place of the body: None if no size is announced."""
 
 
 class Reply(NamedTuple):
@@ -26,12 +27,19 @@ class Reply(NamedTuple):
         reason: the text after the status.
         body: the data.
         last: whether the server closes the connection after it.
+        headers: by their names in lower case.
     """
 
     status: int
     reason: str
     body: bytes
     last: bool
+    headers: Mapping[str, str]
+
+    @property
+    def may_be_cut(self) -> bool:
+        """Whether only the end of the connection marked the end of the body. A crash of the server looks the same."""
+        return _has_body(self.status) and "content-length" not in self.headers and not _is_chunked(self.headers)
 
 
 async def get(address: str, port: int, path: str, *, timeout_s: float, headers: str = "") -> bytes:
@@ -117,8 +125,10 @@ class HttpConnection:
         if client is not None:
             client.transport.abort()
 
-    async def request(self, method: str, path: str, body: bytes = b"", bytes_max: int = REPLY_BYTES_MAX) -> Reply:
-        """Send one request, once. A reply of more than `bytes_max` counts as incomplete.
+    async def request(
+        self, method: str, path: str, body: bytes = b"", bytes_max: int = REPLY_BYTES_MAX, headers: str = ""
+    ) -> Reply:
+        """Send one request, once, with these further header lines. A reply over `bytes_max` counts as incomplete.
 
         Raises:
             Definite: there is no connection, so nothing was sent.
@@ -133,7 +143,7 @@ class HttpConnection:
         usable = False
         try:
             head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}\r\n"
-            reply = await self._client.ask(f"{head}{self._headers}\r\n".encode() + body, bytes_max)
+            reply = await self._client.ask(f"{head}{self._headers}{headers}\r\n".encode() + body, bytes_max)
             usable = not reply.last
         except _BadReplyError as error:
             raise Indefinite(f"no complete reply: {error}") from None
@@ -173,6 +183,10 @@ class _Client(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, error: Exception | None) -> None:
+        if error is None and self._head is not None and self._waiter is not None and not self._waiter.done():
+            status, reason, _, _, headers = self._head
+            if (reply := Reply(status, reason, bytes(self._received), True, headers)).may_be_cut:
+                self._waiter.set_result(reply)
         self._fail(str(error or "the connection ended before the reply was complete"))
 
     def data_received(self, data: bytes) -> None:
@@ -194,13 +208,16 @@ class _Client(asyncio.Protocol):
     def _take_reply(self) -> Reply | None:
         """Take a reply from the received bytes; None if it is not complete yet."""
         received = self._received
-        if self._head is None:
+        while self._head is None or self._head[0] < 200:  # an interim reply comes before the real one
             if (end := _after(received, b"\r\n\r\n")) is None:
                 return None
             self._head = _head(bytes(received[:end]))
             del received[:end]
-        status, reason, size, last = self._head
+        status, reason, size, last, headers = self._head
         if size is None:
+            if not _is_chunked(headers):
+                self._require_bounded(len(received))
+                return None  # the body ends with the connection
             if not self._take_chunks():
                 return None
             body, self._chunks = bytes(self._chunks), bytearray()
@@ -211,7 +228,7 @@ class _Client(asyncio.Protocol):
             body = bytes(received[:size])
             del received[:size]
         self._head = None
-        return Reply(status, reason, body, last)
+        return Reply(status, reason, body, last, headers)
 
     def _take_chunks(self) -> bool:
         """Take the chunks that are complete. Return whether the last one has come, with the trailers after it."""
@@ -247,5 +264,16 @@ def _head(data: bytes) -> _Head:
     first, *lines = data.decode("latin-1").split("\r\n")
     status, _, reason = first.partition(" ")[2].partition(" ")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
-    size = None if headers.get("transfer-encoding") == "chunked" else int(headers.get("content-length", "0"))
-    return int(status), reason, size, headers.get("connection", "").lower() == "close"
+    size = None if _has_body(int(status)) else 0
+    if size is None and "content-length" in headers and not _is_chunked(headers):
+        size = int(headers["content-length"])
+    connection = headers.get("connection", "close" if first.startswith("HTTP/1.0") else "")
+    return int(status), reason, size, connection.lower() == "close", headers
+
+
+def _has_body(status: int) -> bool:
+    return status >= 200 and status not in (204, 304)
+
+
+def _is_chunked(headers: Mapping[str, str]) -> bool:
+    return headers.get("transfer-encoding", "").lower() == "chunked"
