@@ -62,10 +62,20 @@ FIXTURES |= {"containers": "Containers"}
 RELAXED = "allow-untyped-defs, allow-untyped-calls, allow-incomplete-defs"
 FOLDERS = "src|harness|checkers|clusters|nemesis|reports|team|workloads|tests|docs|examples|benchmarks"
 
+
+def read_described(path: Path) -> object:
+    """Return the system of a description, after adding the tables that a page leaves out."""
+    usual = {"server": 'start = "x"\nready = 1', "client": 'speaks = "etcd"\nport = 1'}
+    text = path.read_text()
+    path.write_text(text + "".join(f"\n[{name}]\n{keys}" for name, keys in usual.items() if f"[{name}]" not in text))
+    return find_system(str(path))()
+
+
 READERS: dict[str, Callable[[Path], object]] = {
     "host": lambda path: read_hosts(str(path)),
     "runs": lambda path: series_of(read_toml(path, Night), path),
     "finding": read_known,
+    **dict.fromkeys(("server", "client", "status"), read_described),
 }
 """Of the TOML files that are no schedules, by the name of their tables."""
 
@@ -134,6 +144,7 @@ def stop(*_: Any, **__: Any) -> NoReturn:
 def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each `kingslayer …` has the options, systems, workloads, faults and models that it names."""
     monkeypatch.chdir(tmp_path)
+    Path("kingslayer.toml").write_text((ROOT / "examples/described/kingslayer.toml").read_text())
     Path("hosts.toml").write_text('[[host]]\nname = "lab1"\n')
     monkeypatch.syspath_prepend(ROOT / "examples")
     monkeypatch.syspath_prepend(ROOT / "examples/simulated_locks")

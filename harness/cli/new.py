@@ -21,7 +21,8 @@ def new() -> None:
 
 @new.command("system")
 @click.argument("name")
-def system(name: str) -> None:
+@click.option("--toml", is_flag=True, help="Write kingslayer.toml, which describes the system without Python.")
+def system(name: str, toml: bool) -> None:
     """Write a System, its facets, a test and a README into the new folder NAME.
 
     They test a small server that is written as well, so they run at once. Then put your own server in its place.
@@ -30,12 +31,13 @@ def system(name: str) -> None:
     if not re.fullmatch("[a-z][a-z0-9_]{0,39}", module) or keyword.iskeyword(module):
         raise UsageError(f"{name!r} is no name for a system", "use up to 40 letters, digits and dashes, such as my-db")
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
+    templates = resources.files("kingslayer.harness").joinpath("new_description" if toml else "new_system")
     try:
         Path(name).mkdir()
-        for template in sorted(resources.files("kingslayer.harness").joinpath("new_system").iterdir(), key=str):
+        for template in sorted(templates.iterdir(), key=str):
             path = Path(name, template.name.removesuffix(".in").replace("NAME", module))
             path.write_text(Template(template.read_text(encoding="utf-8")).substitute(names), encoding="utf-8")
             say(f"wrote {path}")
     except OSError as error:
         raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error
-    say(f"\nTry it, and then read README.md:\n  cd {name}\n  pytest --cluster=3")
+    say(f"\nTry it, and then read {'kingslayer.toml' if toml else 'README.md'}:\n  cd {name}\n  pytest --cluster=3")

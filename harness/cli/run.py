@@ -17,7 +17,7 @@ from kingslayer.terminal import say
 
 
 @click.command("run")
-@click.argument("system")
+@click.argument("system", required=False)
 @options.of_run()
 @click.option("--reads", metavar="KIND", help="How registers are read. Short for --option reads=KIND.")
 @click.option(
@@ -28,11 +28,11 @@ from kingslayer.terminal import say
 )
 @options.STORE
 @options.AS_JSON
-def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any) -> int:
+def run(system: str | None, store: Path, as_json: bool, seeds: int | None, **flags: Any) -> int:
     """Test a system: run a workload under faults and check it.
 
-    SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; or a class of
-    your own, such as my_module:MySystem.
+    SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; a file that
+    describes your own, by default kingslayer.toml; or a class of your own, such as my_module:MySystem.
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.batch import search
@@ -48,14 +48,15 @@ def run(system: str, store: Path, as_json: bool, seeds: int | None, **flags: Any
     return result.summary.exit_code
 
 
-def config(system: str, flags: dict[str, Any]) -> RunConfig:
+def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
     from kingslayer.harness.cluster.configure import configure
+    from kingslayer.harness.cluster.registry import default_system
 
     values = _values(flags)
     values.setdefault("nemesis", () if values["schedule"] else ("common",))
     values["options"] |= {"reads": flags["reads"]} if flags["reads"] else {}
-    return configure(system, values)
+    return configure(default_system() if system is None else system, values)
 
 
 def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
@@ -104,7 +105,7 @@ def campaign(
 
     from kingslayer.harness.batch import campaign
 
-    if flags["scheduler"] or any(name.endswith(".toml") for name in systems):
+    if flags["scheduler"] or any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
     faults = [split_names(text) for text in nemeses]
     configs = campaign.plan(systems, split_names(workloads), faults, flags["seeds"], _values(flags))
@@ -126,6 +127,13 @@ def campaign(
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     worst = campaign.worst(outcomes) if outcomes else 130
     return 130 if len(outcomes) < len(configs) and worst != 1 else worst
+
+
+def _is_night(word: str) -> bool:
+    """Return whether a word names the file of a night. That of a described system has a table [server]."""
+    from kingslayer.settings_files import read_toml
+
+    return word.endswith(".toml") and not (Path(word).is_file() and "server" in read_toml(Path(word), dict[str, Any]))
 
 
 def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, Any]) -> int:

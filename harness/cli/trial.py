@@ -19,9 +19,9 @@ _INDENT = 9
 
 
 @click.command("try")
-@click.argument("system")
+@click.argument("system", required=False)
 @options.of_run("backend", "options")
-def trial(system: str, **flags: Any) -> int:
+def trial(system: str | None, **flags: Any) -> int:
     """Find mistakes in the code that tests a system.
 
     This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
@@ -30,9 +30,11 @@ def trial(system: str, **flags: Any) -> int:
     """
     from kingslayer.errors import ContractError
     from kingslayer.harness.cluster.configure import configure
+    from kingslayer.harness.cluster.registry import default_system, node_count
     from kingslayer.harness.trial.run import NODES, try_system
 
-    config = configure(system, flags | {"nodes": NODES, "seed": 0})
+    system = default_system() if system is None else system
+    config = configure(system, flags | {"nodes": node_count(system) or NODES, "seed": 0})
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())

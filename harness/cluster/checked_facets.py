@@ -11,27 +11,13 @@ import types
 import typing
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
-from kingslayer import facets
 from kingslayer.errors import ContractError, NotLeader, OpError
-from kingslayer.facets import Facet
+from kingslayer.facets import PROTOCOLS, Facet
 from kingslayer.nodes import Node, node_named
 from kingslayer.plain_values import as_type, fits, plain
 from kingslayer.workloads.workload import Freezable
-
-PROTOCOLS: Final[Mapping[str, type]] = {
-    "register": facets.Register,
-    "lock": facets.Lock,
-    "election": facets.Election,
-    "leases": facets.Leases,
-    "watch": facets.Watch,
-    "tasks": facets.Tasks,
-    "membership": facets.Membership,
-    "transactions": facets.Transactions,
-    "keyspace": facets.Keyspace,
-}
-"""The protocols of the facets, by name."""
 
 T = TypeVar("T")
 

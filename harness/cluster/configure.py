@@ -12,7 +12,7 @@ from kingslayer import workloads
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.cluster.registry import split_system
+from kingslayer.harness.cluster.registry import node_count, split_system
 from kingslayer.option import Option
 
 
@@ -56,7 +56,9 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         config = replace(config, seed=secrets.randbelow(10**6))
     if "interval" not in values:
         config = replace(config, interval_s=workloads.interval_s(config.workload))
-    if "nodes" not in values and config.hosts:
+    if "nodes" not in values and (count := node_count(name)):
+        config = replace(config, nodes=count)
+    elif "nodes" not in values and config.hosts:
         config = replace(config, nodes=len(read_hosts(config.hosts)))
     if config.upgrade_to and not config.schedule and not any(name.endswith(".toml") for name in config.nemesis):
         config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import importlib
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.config import RunConfig
+from kingslayer.config import DESCRIPTION, RunConfig
 from kingslayer.errors import ClusterError, UsageError, describe
 from kingslayer.harness.signals.hooks import hook
 from kingslayer.protocols import Backend, System
@@ -23,6 +24,8 @@ BACKENDS: Final[Mapping[str, str]] = {
 _WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
 """The backend `simulated` of a system that says `has_programs = False`: its servers are objects in this process."""
 
+_DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
+
 SSH: Final = "ssh"
 """The backend that needs hosts. It is never chosen without them."""
 
@@ -35,6 +38,8 @@ BackendFactory = Callable[..., Backend]
 
 def split_system(text: str) -> tuple[str, str]:
     """Split "etcd:3.5.1" or "my.module:MySystem:2.0" into name and version. The version "" is the default."""
+    if described := re.fullmatch(r"(.*\.toml)(?::([^:/]*))?", text, re.DOTALL):
+        return described[1], described[2] or ""
     name, _, version = text.partition(":")
     if name in SYSTEMS or not version:
         return name, version
@@ -46,16 +51,20 @@ def find_system(name: str) -> Any:
     """Return the class of a system.
 
     Args:
-        name: one of SYSTEMS, or "module:Class".
+        name: one of SYSTEMS, the path of a description, or "module:Class".
 
     Raises:
         UsageError: there is no such system.
     """
     if name in SYSTEMS:
         return _load(SYSTEMS[name])
+    if name.endswith(".toml"):
+        return _load(_DESCRIBED)(name)
     if ":" not in name:
         known = ", ".join(SYSTEMS)
-        raise UsageError(f"unknown system {name!r}", f"choose one of {known}, or give module:Class of your own")
+        raise UsageError(
+            f"unknown system {name!r}", f"choose one of {known}, or give FILE.toml or module:Class of your own"
+        )
     if str(Path.cwd()) not in sys.path:
         sys.path.insert(0, str(Path.cwd()))  # for modules in the user's folder
     try:
@@ -63,6 +72,23 @@ def find_system(name: str) -> Any:
     except (Exception, SystemExit) as error:  # the user's module may raise anything
         message = f"cannot import the system {name!r}: {describe(error)}"
         raise UsageError(message, "give module:Class; the module must be importable from the current folder") from error
+
+
+def default_system() -> str:
+    """Return the description in the current folder, for a command without a system.
+
+    Raises:
+        UsageError: there is none.
+    """
+    if not Path(DESCRIPTION).exists():
+        hint = "name one, such as etcd; or describe your own: `kingslayer new system NAME --toml` shows how"
+        raise UsageError(f"no SYSTEM was given, and there is no {DESCRIPTION} in this folder", hint)
+    return DESCRIPTION
+
+
+def node_count(name: str) -> int | None:
+    """Return how many nodes a system must have, as for a compose file; None if the user chooses."""
+    return make_system(name, "", {}).node_count if name.endswith(".toml") else None
 
 
 def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:

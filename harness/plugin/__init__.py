@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import functools
 from collections.abc import Callable, Generator, Iterator, Sequence
+from importlib import resources
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -64,10 +65,17 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _choose_paths(config: pytest.Config) -> None:
-    """Select the tests of `cluster_testpaths` where the command line names no path."""
+    """Select the tests of `cluster_testpaths` where the command line names no path.
+
+    Without them, a described system gets the shipped suite as well, so that it needs no Python.
+    """
+    if config.args_source is pytest.Config.ArgsSource.ARGS:
+        return
     paths: Sequence[Path] = config.getini("cluster_testpaths")
-    if paths and config.args_source is not pytest.Config.ArgsSource.ARGS:
+    if paths:
         config.args[:] = map(str, paths)
+    elif ".toml" in options.system(config):
+        config.args.append(str(resources.files("kingslayer.workloads") / "suite.py"))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import argparse
+import os
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from kingslayer.config import OPTIONS
+from kingslayer.config import DESCRIPTION, OPTIONS
 
 _OF_RUNS: Final = {key: option for key, option in OPTIONS.items() if key not in ("workload", "schedule")}
 """The options that a session gives to all of its runs. Each test chooses the others."""
 _HELP: Final = {
     **{option.pytest_flag: (option.metavar, option.help) for option in _OF_RUNS.values()},
     "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),
-    "--cluster-system": ("NAME", "The system to test: etcd, etcd:3.5.1, or module:Class for your own."),
+    "--cluster-system": ("NAME", f"etcd, etcd:3.5.1, FILE.toml or module:Class. A {DESCRIPTION} here is the default."),
     "--cluster-store": ("DIR", "The folder that keeps the runs."),
 }
 _DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
@@ -61,8 +62,12 @@ def store(config: pytest.Config) -> Path:
 
 
 def system(config: pytest.Config) -> str:
-    """Return the system of the session, as the user typed it."""
-    return value(config, "--cluster-system") or ""
+    """Return the system of the session, as the user typed it. In an ini file, a path begins in pytest's root."""
+    typed = config.getoption("--cluster-system")
+    if typed is None and config.getini("cluster_system") is None and Path(DESCRIPTION).exists():
+        return DESCRIPTION
+    text = value(config, "--cluster-system") or ""
+    return os.path.relpath(config.rootpath / text) if typed is None and text.endswith(".toml") else text
 
 
 def of_runs(config: pytest.Config) -> dict[str, Any]:

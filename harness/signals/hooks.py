@@ -154,8 +154,8 @@ def hook(system: object, method: str) -> Iterator[None]:
 
 
 def is_users(system: object) -> bool:
-    """Return whether a System was written by a user, and not by kingslayer."""
-    return class_of(system).__module__.partition(".")[0] != "kingslayer"
+    """Return whether a System was written or described by a user, and not by kingslayer."""
+    return class_of(system).__module__.partition(".")[0] != "kingslayer" or getattr(system, "is_described", False)
 
 
 def class_of(system: object) -> type:

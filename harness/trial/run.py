@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, HarnessError
-from kingslayer.facets import Facet
-from kingslayer.harness.cluster.checked_facets import PROTOCOLS, methods
+from kingslayer.facets import PROTOCOLS, Facet
+from kingslayer.harness.cluster.checked_facets import methods
 from kingslayer.harness.cluster.client_processes.child import Address
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.registry import SIMULATED

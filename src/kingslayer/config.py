@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Mapping, Sequence
+from pathlib import PurePath
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -13,7 +14,10 @@ from kingslayer import forwarding
 from kingslayer.errors import UsageError
 from kingslayer.limits import RUN_S_MAX
 from kingslayer.option import Option, options_of, split_names
-from kingslayer.quoting import command_line
+from kingslayer.quoting import command_line, file_name
+
+DESCRIPTION: Final = "kingslayer.toml"
+"""The file in the current folder that describes the system, if none is named."""
 
 
 class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,7 +27,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     a night, an option and a keyword in pytest, and a part of the replay line. docs/reference.md lists them.
 
     Attributes:
-        system: its name without the version, or "module:Class" for a system of your own.
+        system: its name without the version; or for a system of your own, "FILE.toml" or "module:Class".
         version: of the system. "" is its default.
         replay: the command line of a run that `kingslayer run` cannot do.
     """
@@ -133,7 +137,11 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def name(self) -> str:
         """Return what the run tests, such as etcd-3.5.1-register."""
-        return f"{self.system.rpartition(':')[2]}-{self.version}-{self.workload}"
+        system = self.system.rpartition(":")[2]
+        if self.system.endswith(".toml"):
+            path = PurePath(self.system)
+            system = file_name(path.parent.name if path.name == DESCRIPTION and path.parent.name else path.stem)
+        return f"{system}-{self.version}-{self.workload}"
 
     def node_names(self) -> list[str]:
         """Return the names of the nodes: n1, n2, …"""

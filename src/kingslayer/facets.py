@@ -23,8 +23,8 @@ run with an error that names the method and its rule.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, Protocol
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any, Final, Protocol
 
 from kingslayer.facet_values import (
     FROM_NOW,
@@ -288,6 +288,19 @@ class Membership(Facet, Protocol):
             Definite: there is no such member, or the cluster cannot be changed now.
         """
 
+
+PROTOCOLS: Final[Mapping[str, type]] = {
+    "register": Register,
+    "lock": Lock,
+    "election": Election,
+    "leases": Leases,
+    "watch": Watch,
+    "tasks": Tasks,
+    "membership": Membership,
+    "transactions": Transactions,
+    "keyspace": Keyspace,
+}
+"""The protocols of the facets, by name."""
 
 __all__ = [
     "FROM_NOW", "Change", "Claim", "Committed", "Compare", "Delete", "Election", "ElectionEvent", "Entry", "Facet",

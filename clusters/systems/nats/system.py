@@ -125,7 +125,7 @@ class Nats(UpgradeSystem):
         await asyncio.gather(*(write_files(node, {"nats.conf": self._configuration(node, nodes)}) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
         await self.wait(nodes, self.ready, "start", HEALTHY_TIMEOUT_S)
-        await self._make_bucket(nodes)
+        await self.prepare_for_clients(nodes)
         await self.wait(nodes, self.ready, "become healthy", HEALTHY_TIMEOUT_S)
 
     async def ready(self, node: Node) -> bool:
@@ -198,7 +198,7 @@ class Nats(UpgradeSystem):
             lines.append(f"cluster {{ name: kingslayer, listen: {node.ip}:{PEER_PORT}, routes: [{routes}] }}")
         return "\n".join([*lines, ""])
 
-    async def _make_bucket(self, nodes: Sequence[Node]) -> None:
+    async def prepare_for_clients(self, nodes: Sequence[Node]) -> None:
         """Make the bucket, and wait until it stores a message, which proves that it has a leader."""
         stream: dict[str, Any] = {
             "name": STREAM, "subjects": [f"$KV.{BUCKET}.>"], "max_msgs_per_subject": 1, "discard": "new",

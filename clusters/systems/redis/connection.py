@@ -95,12 +95,13 @@ class MasterConnection:
     """The base of Redis's facets: a connection to the master that a node's Sentinel names.
 
     Args:
-        address: "ip:port" of the node's Sentinel.
+        address: "ip:port" of the node's Sentinel. A server there that knows no Sentinel is used itself.
     """
 
     def __init__(self, address: str) -> None:
         host, _, port = address.rpartition(":")
-        self._sentinel = Connection(host, int(port))
+        self._address = host, int(port)
+        self._sentinel = Connection(*self._address)
         self._master: Connection | None = None
 
     async def open(self) -> None:
@@ -114,7 +115,9 @@ class MasterConnection:
         try:
             found = await self._sentinel.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER)
         except OpError as error:
-            raise ConnectionError(f"the Sentinel does not answer: {error.error}") from None
+            if "unknown command" not in error.error.lower():
+                raise ConnectionError(f"the Sentinel does not answer: {error.error}") from None
+            found = self._address
         finally:
             await self._sentinel.close()
         if not found:

@@ -144,6 +144,9 @@ class ServerSystem(ABC):
     async def ready(self, node: Node) -> bool:
         """See System."""
 
+    async def prepare_for_clients(self, nodes: Sequence[Node]) -> None:  # noqa: B027 (most systems need nothing)
+        """Create what the clients expect on a new cluster. A described server that speaks this protocol needs it."""
+
     def is_at_least(self, *wanted: int) -> bool:
         """Say whether the version is this one or a later one, such as (3, 5)."""
         return numbers(self.version) >= wanted
@@ -199,12 +202,9 @@ class ServerSystem(ABC):
             raise await self._failed(node, what, reason) from None
 
     async def _failed(self, node: Node, what: str, reason: str) -> ClusterError:
-        tail = (await node.read(LOG, tail_bytes=LOG_TAIL_BYTES)).decode(errors="replace").strip()
         origin = f" ({self.build.name})" if self.build else ""
-        return ClusterError(
-            f"{node.name}: {self.title} {self.version}{origin} did not {what}: {reason}",
-            f"see the last lines of its log:\n{tail or '(the log is empty)'}",
-        )
+        message = f"{node.name}: {self.title} {self.version}{origin} did not {what}: {reason}"
+        return ClusterError(message, await log_tail(node))
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
         """Make the client of a facet for one node; see FacetFactory."""
@@ -214,6 +214,12 @@ class ServerSystem(ABC):
             wanted["reads"] = choose("reads", options, self.options["reads"], self.title)
         client: Facet = self.load(file, self.clients[facet])(self.address(node), **wanted)
         return client
+
+
+async def log_tail(node: Node) -> str:
+    """Return a hint that shows the end of a server's log."""
+    tail = (await node.read(LOG, tail_bytes=LOG_TAIL_BYTES)).decode(errors="replace").strip()
+    return f"see the last lines of its log:\n{tail or '(the log is empty)'}"
 
 
 async def write_files(node: Node, files: Mapping[str, str]) -> None:

@@ -110,7 +110,8 @@ def series_of(night: Night, path: Path) -> list[Series]:
 def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[RunConfig]:
     values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
-    for config in campaign.plan(runs.systems, runs.workloads, faults, 1, values):
+    systems = [str(folder / text) if SUFFIX in text else text for text in runs.systems]
+    for config in campaign.plan(systems, runs.workloads, faults, 1, values):
         yield replace(config, version=system_of(config).version)
 
 

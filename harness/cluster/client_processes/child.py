@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from kingslayer.clusters.agent.processes import die_with
 from kingslayer.errors import (
     ClientError,
+    ContractError,
     Definite,
     Indefinite,
     NotLeader,
@@ -122,7 +123,7 @@ class _Child:
 
 def _portable(error: Exception) -> Exception:
     """Return an error that the harness can unpickle. A system's own subclass becomes a Definite or an Indefinite."""
-    if isinstance(error, ClientError):
+    if isinstance(error, ClientError | ContractError):
         return error
     if isinstance(error, NotLeader):
         return NotLeader(error.error, leader=error.leader)

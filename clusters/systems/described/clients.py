@@ -1,0 +1,123 @@
+"""The table [client]: makes the facets from a shipped system, a client program, or HTTP requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from importlib import import_module
+from typing import Any
+
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.facet import DescribedFacet
+from kingslayer.clusters.systems.described.http_client import HttpChannel, Operation, operations_of
+from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
+from kingslayer.clusters.systems.described.steps import require_program
+from kingslayer.clusters.systems.described.tables import require_known
+from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.errors import UsageError
+from kingslayer.facets import PROTOCOLS, Facet
+from kingslayer.protocols import FacetFactory, Node
+
+NO_SERVERS = ("memory", "noop")
+"""The shipped systems that have no protocol to speak."""
+
+
+class Clients:
+    """The clients of a described system. HTTP requests and a program may each give some of the facets.
+
+    Args:
+        description: of the system.
+        values: returns the values of the placeholders for a node.
+        addresses: returns the IP address of each node, by name.
+
+    Attributes:
+        facets: see System.
+        sources: by facet, the file and the key that describe it.
+        spoken: the shipped system whose facets are used, if there is one.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+
+    def __init__(
+        self, description: Description, values: Callable[[Node], Values], addresses: Callable[[], Mapping[str, str]]
+    ) -> None:
+        self._description, self._values, self._addresses = description, values, addresses
+        self._starting = Starting()
+        self._words: list[str] = []
+        self.facets: dict[str, FacetFactory] = {}
+        self.sources: dict[str, str] = {}
+        self.spoken: ServerSystem | None = None
+        client = description.client
+        if client.speaks is not None and (client.program is not None or description.requests):
+            raise UsageError(f"{description.where('client')} has speaks and another client", "keep one of them")
+        if client.speaks is not None:
+            self._speak(client.speaks)
+        if client.program is not None:
+            self._use_program(client.program)
+        for name, raw in description.requests.items():
+            where = description.where(f"client.{name}")
+            if name in self.facets:
+                raise UsageError(f"{where}: the client program has this facet, too", "keep one of them")
+            operations = operations_of(name, raw, client, description.placeholders, where)
+            self.facets[name], self.sources[name] = partial(self._by_http, name, operations), where
+        if not self.facets:
+            hint = "give speaks, program, or a table of HTTP requests such as [client.register]"
+            raise UsageError(f"{description.where('client')} describes no client", hint)
+
+    def require_program(self, chosen: Values) -> None:
+        """Check that the client program exists, if there is one and its name is the same for all nodes.
+
+        Raises:
+            UsageError: it does not.
+        """
+        if self._words and templates.names_in(self._words[0]) <= chosen.keys():
+            where = self._description.where("client", "program")
+            require_program(templates.fill(self._words[0], chosen), self._description.folder, where)
+
+    def program(self, facet: str, node: Node) -> ProgramChannel:
+        """Return a channel to a new process of the client program."""
+        description, values = self._description, self._values(node)
+        argv = templates.fill_words(self._words, values)
+        env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
+        command = Command(argv, env, description.folder, f"{description.file}: the client program {argv[0]}")
+        about = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
+        return ProgramChannel(command, facet, about, self._starting)
+
+    def _speak(self, speaks: str) -> None:
+        client, where = self._description.client, self._description.where("client", "speaks")
+        name, _, version = speaks.partition(":")
+        require_known(name, [each for each in SYSTEMS if each not in NO_SERVERS], f"{where}: {name!r} is not known")
+        module, _, attribute = SYSTEMS[name].partition(":")
+        shipped = getattr(import_module(module), attribute)
+        if client.port is not None:
+            shipped = type(shipped.__name__, (shipped,), {"port": client.port})
+        try:
+            self.spoken = spoken = shipped(version, {})
+        except UsageError as error:
+            raise UsageError(f"{where}: {error.message}", error.hint) from None
+        kinds = list(dict.fromkeys(facet.partition("=")[0] for facet in spoken.facets))
+        for facet in client.facets:
+            require_known(facet, kinds, f"{where}: {name} has no facet {facet!r}")
+        wanted = client.facets or [
+            kind for kind in kinds if kind != "membership"
+        ]  # that knows how the nodes were started
+        self.facets = {facet: make for facet, make in spoken.facets.items() if facet.partition("=")[0] in wanted}
+        self.sources = dict.fromkeys(self.facets, where)
+
+    def _use_program(self, program: str | list[str]) -> None:
+        description, where = self._description, self._description.where("client", "program")
+        self._words = templates.words_of(program, where)
+        templates.check([self._words, list(description.client.env.values())], description.placeholders, where)
+        for name in description.client.facets or ["register"] * (not description.requests):
+            require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
+            self.facets[name], self.sources[name] = partial(self._by_program, name), where
+
+    def _by_program(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        return DescribedFacet(name, self.program(name, node))
+
+    def _by_http(self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]) -> Facet:
+        return DescribedFacet(name, HttpChannel(operations, self._values(node), self.sources[name]))

@@ -1,0 +1,157 @@
+"""Reads the file that describes a system. docs/how-to-describe.md explains each key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.requests import HttpDefaults
+from kingslayer.clusters.systems.described.tables import require_known, table
+from kingslayer.errors import UsageError
+from kingslayer.facets import PROTOCOLS
+from kingslayer.protocols import Node
+from kingslayer.settings_files import read_toml
+
+OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
+OF_THE_CLUSTER: Final = ("peers", "others", "first", "count", "here")
+_RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
+
+Words = str | list[str]
+"""A command: one line, or its words."""
+
+
+class ServerTable(msgspec.Struct, kw_only=True):
+    """[server]: how the server of each node starts."""
+
+    start: Words | None = None
+    first: Words | None = None
+    image: str | None = None
+    compose: str | None = None
+    services: list[str] = []
+    env: dict[str, str | int] = {}
+    files: list[str] = []
+    config: dict[str, str] = {}
+    peer: str = "{ip}"
+    separator: str = ","
+    setup: Any = None
+    ready: Any
+    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 30.0
+
+
+class ClientTable(HttpDefaults, kw_only=True):
+    """[client]: how operations get to a server. Its tables of HTTP requests are in Description.requests."""
+
+    speaks: str | None = None
+    program: Words | None = None
+    facets: Sequence[str] = ()
+    env: dict[str, str | int] = msgspec.field(default_factory=dict)
+
+
+class _File(msgspec.Struct, kw_only=True):
+    name: Annotated[str, msgspec.Meta(pattern=r"\A\w[\w.-]{0,39}\Z")] | None = None
+    version: Annotated[str, msgspec.Meta(pattern=r"\A\w[\w.+-]{0,39}\Z")] = "dev"
+    options: dict[str, str | int | list[str | int]] = {}
+    server: Any
+    client: Any
+    status: Any = None
+
+
+@dataclass(frozen=True)
+class Description:
+    """A file whose tables have the right keys.
+
+    Attributes:
+        file: as the user named it, for messages.
+        folder: absolute; the file's relative paths begin here.
+        name, version: of the system.
+        defaults: the value of each option that `--option` does not set.
+        options: the values that each option may have; () allows any.
+        server, client: the tables.
+        requests: by facet, its table of HTTP requests.
+        status: the table [status], if there is one.
+    """
+
+    file: str
+    folder: Path
+    name: str
+    version: str
+    defaults: Mapping[str, str]
+    options: Mapping[str, Sequence[str]]
+    server: ServerTable
+    client: ClientTable
+    requests: Mapping[str, Any]
+    status: Any
+
+    @property
+    def placeholders(self) -> Sequence[str]:
+        """The names that every text may have."""
+        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options)
+
+    def where(self, section: str, key: str = "") -> str:
+        """Return a place in the file, for a message."""
+        return f"{self.file}: [{section}] {key}".rstrip()
+
+    def values(self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str]) -> dict[str, Any]:
+        """Return the values of `placeholders` for one node.
+
+        Args:
+            node: one of the nodes, or a proxy with its name.
+            nodes: of the cluster.
+            chosen: the version and the options of the run.
+        """
+        names = [each.name for each in nodes]
+
+        def own(one: Node) -> dict[str, Any]:
+            at = names.index(one.name)
+            return {**chosen, "name": one.name, "ip": one.ip, "index": at + 1, "index0": at, "folder": one.folder}
+
+        peers = {each.name: templates.fill(self.server.peer, own(each)) for each in nodes}
+        return own(node) | {
+            "peers": self.server.separator.join(peers.values()),
+            "others": self.server.separator.join(peer for name, peer in peers.items() if name != node.name),
+            "first": nodes[0].ip,
+            "count": len(nodes),
+            "here": str(self.folder),
+        }
+
+
+def read_description(file: str) -> Description:
+    """Read a file.
+
+    Raises:
+        UsageError: it cannot be read, is no TOML, or has a wrong key.
+    """
+    content = read_toml(Path(file), dict[str, Any], "docs/how-to-describe.md shows such a file")
+    top = table(content, _File, file)
+    raw, requests = top.client, {}
+    if isinstance(raw, dict):
+        for key in raw:
+            known = (*ClientTable.__struct_fields__, *PROTOCOLS)
+            require_known(key, known, f"{file}: [client] has an unknown key {key!r}")
+        requests = {name: raw.pop(name) for name in PROTOCOLS if name in raw}
+    listed = {name: value if isinstance(value, list) else [value] for name, value in top.options.items()}
+    for name, values in listed.items():
+        if not values or not re.fullmatch(r"[A-Za-z_][\w-]*", name) or name in _RESERVED:
+            hint = f"give it a value, and a plain name other than {', '.join(_RESERVED)}"
+            raise UsageError(f"{file}: [options] cannot have {name!r}", hint)
+    path = Path(file).absolute()
+    found = Description(
+        file=file,
+        folder=path.parent.resolve(),
+        name=top.name or (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server",
+        version=top.version,
+        defaults={name: str(values[0]) for name, values in listed.items()},
+        options={name: tuple(map(str, each)) if isinstance(each, list) else () for name, each in top.options.items()},
+        server=table(top.server, ServerTable, f"{file}: [server]"),
+        client=table(raw, ClientTable, f"{file}: [client]"),
+        requests=requests,
+        status=top.status,
+    )
+    templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
+    return found

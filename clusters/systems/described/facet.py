@@ -1,0 +1,142 @@
+"""Any facet on top of a channel: HTTP requests, or a client program."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import types
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from kingslayer.clusters.systems.described.methods import BUILT_IN, GIVEN, Method, methods_of
+from kingslayer.clusters.systems.shared.elections import changes_of_leader
+from kingslayer.errors import ContractError, Definite
+from kingslayer.limits import cut
+
+POLL_S: Final = 0.05
+"""The pause before a waiting client asks again."""
+
+WAITING: Final = ("acquire", "campaign")
+SHOWN_CHARS: Final = 200
+
+Arguments = dict[str, Any]
+
+
+class AnsweredNo(Definite):
+    """The server did the operation, and its answer is no: no such key, the lock is held, the grant has ended."""
+
+
+class Unsupported(Exception):
+    """The description or the client program does not have this method. Nothing was sent."""
+
+
+class Channel(Protocol):
+    """Carries the calls of one client to one node.
+
+    Attributes:
+        source: the file and the key that describe the channel, for messages.
+    """
+
+    source: str
+
+    async def open(self) -> None:
+        """Connect."""
+
+    async def close(self) -> None:
+        """Disconnect."""
+
+    async def ask(self, method: Method, arguments: Arguments) -> Any:
+        """Do one call, once, and return its result as JSON.
+
+        Raises:
+            OpError, Unsupported: there is no result.
+            ContractError: the answer does not fit the description or the protocol.
+        """
+
+    def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
+        """Yield the items of a stream as JSON. It raises what `ask` does."""
+
+
+class DescribedFacet:
+    """An object with the methods of a facet, each of which goes through a channel.
+
+    Args:
+        facet: its name, such as "lock".
+        channel: not opened yet.
+    """
+
+    def __init__(self, facet: str, channel: Channel) -> None:
+        self._channel = channel
+        self._methods = methods_of(facet)
+        for name, method in self._methods.items():
+            setattr(self, name, partial(self._stream if method.is_stream else self._call, method))
+
+    async def open(self) -> None:
+        """Connect."""
+        await self._channel.open()
+
+    async def close(self) -> None:
+        """Disconnect."""
+        await self._channel.close()
+
+    async def _call(self, method: Method, *given: Any) -> Any:
+        arguments, waits = _named(method, given), method.name in WAITING
+        while True:
+            try:
+                return self._typed(method, arguments, await self._channel.ask(method, arguments))
+            except Unsupported:
+                self._require_built_in(method)
+                method = self._methods["try_acquire"]
+            except AnsweredNo:
+                if method.returns is bool:
+                    return False
+                if method.may_be_none:
+                    return None
+                if not waits:
+                    raise
+                await asyncio.sleep(POLL_S)  # the refused try had no effect, so the next one is no resend
+
+    async def _stream(self, method: Method, *given: Any) -> AsyncIterator[Any]:
+        arguments = _named(method, given)
+        try:
+            async for item in self._channel.stream(method, arguments):
+                yield self._typed(method, arguments, item)
+        except Unsupported:
+            self._require_built_in(method)
+            async for event in changes_of_leader(partial(self._call, self._methods["leader"], *given), POLL_S):
+                yield event
+
+    def _require_built_in(self, method: Method) -> None:
+        if BUILT_IN.get(method.facet) != method.name:
+            what = f"{self._channel.source} does not support {method.facet}.{method.name}"
+            raise ContractError(what, f"implement it, or leave out the facet {method.facet}") from None
+
+    def _typed(self, method: Method, arguments: Arguments, result: Any) -> Any:
+        """Return a result with the type that its method has."""
+        if method.returns is types.NoneType:
+            return None
+        if method.returns is Any:
+            return result
+        if method.returns is bool and result is None:
+            return True
+        if isinstance(result, dict) and method.name in GIVEN:
+            result = {field: arguments[name] for field, name in GIVEN[method.name].items()} | result
+        try:
+            return msgspec.convert(result, method.returns, strict=False)  # many servers send numbers as strings
+        except msgspec.ValidationError as error:
+            what = f"{self._channel.source}: the result of {method.facet}.{method.name} is {shown(result)}"
+            reason = re.sub(r"[`$]\.?", "", str(error))
+            raise ContractError(f"{what}: {reason}", "docs/reference-client-program.md has each result") from None
+
+
+def shown(value: Any) -> str:
+    """Return the beginning of an answer in one line, for a message."""
+    data = value if isinstance(value, bytes) else msgspec.json.encode(value)
+    return " ".join(cut(data.decode(errors="replace"), SHOWN_CHARS).split())
+
+
+def _named(method: Method, given: Sequence[Any]) -> Arguments:
+    return {**method.defaults, **dict(zip(method.arguments, given, strict=False))}

@@ -1,0 +1,116 @@
+"""Calls each facet on the new cluster, so that a wrong description is an error, and does not look like a stuck server.
+
+Only that an answer comes is checked. Whether it is the right one is for the run to judge.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from kingslayer.clusters.systems.described.facet import AnsweredNo
+from kingslayer.clusters.systems.described.program import OPEN_S
+from kingslayer.errors import ContractError, OpError
+from kingslayer.facets import Range
+from kingslayer.protocols import FacetFactory, Node
+
+PATIENCE_S: Final = 15.0
+"""How long the cluster may take to answer, after each node is ready."""
+CALL_S: Final = 3.0
+PAUSE_S: Final = 0.1
+TTL_S: Final = 3.0
+
+Call = Callable[..., Awaitable[Any]]
+"""Calls the method with this name, with the further arguments."""
+
+
+async def _register(call: Call, key: str) -> None:
+    await call("read", key)
+    await call("write", key, 1)
+    with suppress(AnsweredNo):
+        await call("cas", key, 1, 2)
+    await call("read", key)
+
+
+async def _lock(call: Call, key: str) -> None:
+    grant = await call("try_acquire", key, TTL_S)
+    await call("is_held", grant)
+    await call("extend", grant, TTL_S)
+    await call("release", grant)
+
+
+async def _election(call: Call, key: str) -> None:
+    await call("leader", key)
+    leadership = await call("campaign", key, "first", TTL_S)
+    await call("leader", key)
+    await call("renew", key, leadership)
+    await call("resign", key, leadership)
+
+
+async def _leases(call: Call, key: str) -> None:
+    await call("read", key)
+    lease = await call("grant", TTL_S)
+    await call("keep_alive", lease.id)
+    await call("revoke", lease.id)
+
+
+FIRST_CALLS: Final[Mapping[str, Callable[[Call, str], Awaitable[Any]]]] = {
+    "register": _register,
+    "lock": _lock,
+    "election": _election,
+    "leases": _leases,
+    "watch": lambda call, key: call("revision"),
+    "tasks": lambda call, key: call("status", key),
+    "transactions": lambda call, key: call("transact", [["r", key, None]]),
+    "keyspace": lambda call, key: call("commit", [Range(key, f"{key}!")]),
+    "membership": lambda call, key: call("members"),
+}
+
+
+async def require_answers(name: str, make: FacetFactory, nodes: Sequence[Node], source: str) -> None:
+    """Wait until one of the nodes answers the first calls of a facet. It may be that only the leader serves.
+
+    Raises:
+        ContractError: none does.
+    """
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + PATIENCE_S
+    for number, node in enumerate(itertools.cycle(nodes)):
+        client = _Client(make(node, {}))
+        try:
+            await client.call("open")
+            await FIRST_CALLS[name](client.call, f"kingslayer-first-{name}-{number}")
+            return
+        except (OpError, OSError) as error:
+            if loop.time() >= end_s or (client.method == "open" and isinstance(error, _NoAnswer)):
+                what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {error}"
+                hint = "correct the client; if this answer means no, such as for a missing key, list it under no"
+                raise ContractError(what, _NoAnswer.hint if isinstance(error, _NoAnswer) else hint) from None
+        finally:
+            await client.facet.close()
+        await asyncio.sleep(PAUSE_S)
+
+
+class _NoAnswer(OSError):
+    hint = "check the port; a client program must answer each line with one line, and flush its stdout"
+
+
+class _Client:
+    """A facet whose calls have a time limit. `method` is the name of the last one."""
+
+    def __init__(self, facet: Any) -> None:
+        self.facet = facet
+        self.method = ""
+
+    async def call(self, method: str, *arguments: Any) -> Any:
+        self.method, limit_s = method, OPEN_S if method == "open" else CALL_S
+        try:
+            async with asyncio.timeout(limit_s) as limit:
+                return await getattr(self.facet, method)(*arguments)
+        except TimeoutError:
+            if limit.expired():
+                raise _NoAnswer(f"no answer within {limit_s:g} s") from None
+            raise

@@ -1,0 +1,71 @@
+"""The methods of the facets as data. They are read from the protocols, so a new method needs no code here."""
+
+from __future__ import annotations
+
+import inspect
+import types
+import typing
+from collections.abc import AsyncIterator, Mapping
+from functools import cache
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kingslayer.facets import PROTOCOLS
+
+BUILT_IN: Final = {"lock": "acquire", "election": "watch"}
+"""By facet, the method that a description may leave out: it is built from try_acquire, or from leader."""
+
+GIVEN: Final = {"acquire": {"key": "key"}, "try_acquire": {"key": "key"}, "campaign": {"id": "candidate"}}
+"""By method, the fields of its result that only repeat an argument, so that no answer has to."""
+
+
+class Method(NamedTuple):
+    """A method of a facet.
+
+    Attributes:
+        facet, name: such as "lock" and "extend".
+        arguments: their types, by name, in order.
+        defaults: of the arguments that have one.
+        returns: the type of its result; of each item, if it is a stream.
+        is_stream: whether it yields items.
+    """
+
+    facet: str
+    name: str
+    arguments: Mapping[str, Any]
+    defaults: Mapping[str, Any]
+    returns: Any
+    is_stream: bool
+
+    @property
+    def may_be_none(self) -> bool:
+        """Whether None is a result that means "there is none", as for a key that was never written."""
+        return self.name == "read" or types.NoneType in typing.get_args(self.returns)
+
+    @property
+    def struct(self) -> type[msgspec.Struct] | None:
+        """The struct that it returns; None if it returns something else."""
+        kinds = typing.get_args(self.returns) if self.may_be_none else (self.returns,)
+        return next((kind for kind in kinds if is_struct(kind)), None)
+
+
+@cache
+def methods_of(facet: str) -> Mapping[str, Method]:
+    """Return the methods of a facet by name, without `open` and `close`."""
+    found = {}
+    for name, function in vars(PROTOCOLS[facet]).items():
+        if isinstance(function, types.FunctionType) and not name.startswith("_"):
+            arguments = typing.get_type_hints(function)
+            returns = arguments.pop("return")
+            is_stream = typing.get_origin(returns) is AsyncIterator
+            parameters = inspect.signature(function).parameters.values()
+            defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+            item = typing.get_args(returns)[0] if is_stream else returns
+            found[name] = Method(facet, name, arguments, defaults, item, is_stream)
+    return found
+
+
+def is_struct(kind: Any) -> bool:
+    """Return whether a type is a struct."""
+    return isinstance(kind, type) and issubclass(kind, msgspec.Struct)

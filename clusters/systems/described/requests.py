@@ -1,0 +1,237 @@
+"""One described HTTP request: what is sent, what each answer means, and where its result stands."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.facet import shown
+from kingslayer.clusters.systems.described.templates import ENCODINGS, Values, fill, fill_json
+from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
+from kingslayer.errors import ContractError, Indefinite, UsageError
+
+OUTCOMES: Final = ("not_leader", "no", "fail", "ok")
+HAPPENED: Final = (200, 201, 204)
+"""The default of `ok`. 202 is missing: it promises only that the request may be done later."""
+
+HEADER: Final = "header:"
+LINE: Final = re.compile(r"([A-Z]+) +(?::(\d{1,5}))?(/\S*)")
+_ANSWER: Final = re.compile(r"([1-5]\d\d)(?: (.+))?", re.DOTALL)
+_HEADER_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
+_escaped: Final = partial(quote, safe="")
+
+Answers = int | str | list[int | str] | None
+"""Statuses, each perhaps with a text that the body must have: 404, "200 false"."""
+
+
+class HttpDefaults(msgspec.Struct, kw_only=True):
+    """The keys that [client] sets for all requests, and that a request can set for itself."""
+
+    port: int | None = None
+    headers: dict[str, str] = {}
+    ok: Answers = None
+    fail: Answers = None
+    not_leader: Answers = None
+    redirect: str | None = None
+
+
+class RequestTable(HttpDefaults, kw_only=True):
+    """The keys of a request; see docs/how-to-describe.md."""
+
+    request: str
+    json: Any = None
+    form: dict[str, str] | None = None
+    body: str | None = None
+    no: Answers = None
+
+
+class _Rule(NamedTuple):
+    status: int
+    text: bytes
+    outcome: str
+
+
+class Request:
+    """A request whose description is checked.
+
+    Args:
+        table: its own keys.
+        defaults: those of [client].
+        known: the placeholders that it may have.
+        where: the file and the key, for messages.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+
+    def __init__(self, table: RequestTable, defaults: HttpDefaults, known: Collection[str], where: str) -> None:
+        self.where = where
+        self._table = table
+        if not (line := LINE.fullmatch(table.request.strip())):
+            raise UsageError(f"{where}: {table.request!r} is no request", 'write it like "GET :7000/keys/{key}"')
+        self._verb, self._path = line[1], line[3]
+        self.port = int(line[2] or table.port or defaults.port or 0)
+        if not 0 < self.port < 1 << 16:
+            hint = f'write "{self._verb} :7000{self._path}", or set port in [client]'
+            raise UsageError(f"{where} has no port from 1 to 65535", hint)
+        if sum(body is not None for body in (table.json, table.form, table.body)) > 1:
+            raise UsageError(f"{where} has more than one of json, form and body", "keep one of them")
+        self._headers = _headers(table, defaults, where)
+        self._rules = _rules(table, defaults, where)
+        self._redirect = Place(table.redirect or defaults.redirect or f"{HEADER}Location", known, f"{where} redirect")
+        texts = [self._path, table.json, table.form, table.body, list(self._headers.values())]
+        templates.check(texts, known, where)
+        self.placeholders = templates.names_in(texts)
+
+    async def send(self, connection: HttpConnection, values: Values) -> tuple[str, Reply]:
+        """Send the request, once. Return the reply with its meaning: one of OUTCOMES, or "info".
+
+        Raises:
+            OpError: there is no reply.
+        """
+        path = quote(fill(self._path, values, _escaped), safe="%/?&=:;,@+$!*'()[]")
+        headers = "".join(f"{name}: {fill(text, values, _one_line)}\r\n" for name, text in self._headers.items())
+        reply = await connection.request(self._verb, path, self._body(values), headers=headers)
+        for rule in self._rules:
+            if rule.status == reply.status:
+                if rule.text in reply.body:
+                    return rule.outcome, reply
+                if reply.may_be_cut and not _is_json(reply.body):
+                    break  # the text may have been in the part that did not come
+        return "info", reply
+
+    def leader(self, reply: Reply, values: Values) -> str | None:
+        """Return the leader that a refusal names, if it names one."""
+        named = self._redirect.read(reply, values, may_lack=True)
+        return named if isinstance(named, str) else None
+
+    def _body(self, values: Values) -> bytes:
+        table = self._table
+        if table.json is not None:
+            return msgspec.json.encode(fill_json(table.json, values))
+        if table.form is not None:
+            return urlencode({fill(name, values): fill(text, values) for name, text in table.form.items()}).encode()
+        return fill(table.body or "", values).encode()
+
+
+class Place:
+    """Where something stands in a reply: a JSON Pointer such as "/kvs/0/value", "" for the body, or "header:NAME".
+
+    Args:
+        text: the place, perhaps with an encoding such as ":base64" at its end.
+        known: the placeholders that it may have.
+        where: the file and the key, for messages.
+        is_stored: whether a stored value stands there. If that comes as a text, the text is JSON.
+
+    Raises:
+        UsageError: the text is no place.
+    """
+
+    def __init__(self, text: str, known: Collection[str], where: str, *, is_stored: bool = False) -> None:
+        self._where, self._is_stored = where, is_stored
+        place, colon, encoding = text.rpartition(":")
+        self._place, self._encoding = (place, encoding) if colon and encoding in ENCODINGS else (text, "")
+        if self._place and not self._place.startswith(("/", HEADER)):
+            hint = f'write a JSON Pointer such as "/{self._place.replace(".", "/")}", or "{HEADER}NAME"'
+            raise UsageError(f"{where}: {text!r} is no place in an answer", hint)
+        templates.check(self._place, known, where)
+        self._steps = [step.replace("~1", "/").replace("~0", "~") for step in self._place.split("/")[1:]]
+
+    def read(self, reply: Reply, values: Values, *, may_lack: bool = False) -> Any:
+        """Return what stands here in a reply; msgspec.UNSET if nothing does, and it `may_lack`.
+
+        Raises:
+            Indefinite: the reply seems to be cut off.
+            ContractError: the reply does not fit the description.
+        """
+        try:
+            return self._decoded(self._find(reply, values))
+        except (LookupError, TypeError, ValueError, RecursionError):
+            if may_lack:
+                return msgspec.UNSET
+            if reply.may_be_cut and not _is_json(reply.body):
+                raise Indefinite(f"no complete reply: {told(reply)}") from None
+            what = f"{self._where}: nothing can be read at {self._place or 'the body'} in the answer {told(reply)}"
+            raise ContractError(what, "correct the place, or list such an answer under no or fail") from None
+
+    def _find(self, reply: Reply, values: Values) -> Any:
+        if self._place.startswith(HEADER):
+            return reply.headers[self._place.removeprefix(HEADER).strip().lower()]
+        if not self._place:
+            if reply.may_be_cut and not reply.body:
+                raise ValueError("an empty body is no proof that there is no value")
+            is_text = self._is_stored or self._encoding or not _is_json(reply.body)
+            return reply.body.decode().strip() if is_text else msgspec.json.decode(reply.body)
+        found = msgspec.json.decode(reply.body)
+        for step in self._steps:
+            if isinstance(found, str):
+                raise TypeError("a string has no members")
+            found = found[int(step) if isinstance(found, list) else fill(step, values)]
+        return found
+
+    def _decoded(self, found: Any) -> Any:
+        if found is None or not (self._encoding or not self._place.startswith("/")):
+            return found
+        if self._encoding == "base64":
+            found = base64.b64decode(found, validate=True).decode()
+        return msgspec.json.decode(found or "null") if self._is_stored else found
+
+
+def told(reply: Reply) -> str:
+    """Return a reply in one short line."""
+    return f"{reply.status} {shown(reply.body)}".strip()
+
+
+def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping[str, str]:
+    headers = {name.title(): text for name, text in (defaults.headers | table.headers).items()}
+    for name, text in headers.items():
+        if not _HEADER_NAME.fullmatch(name) or text != _one_line(text):
+            raise UsageError(f"{where}: the header {name!r} cannot be sent", "give a plain name, and one line of text")
+        if name in ("Host", "Content-Length", "Transfer-Encoding"):
+            raise UsageError(f"{where}: kingslayer sets the header {name} itself", "leave it out")
+    if table.json is not None:
+        headers.setdefault("Content-Type", "application/json")
+    if table.form is not None:
+        headers.setdefault("Content-Type", "application/x-www-form-urlencoded")
+    return headers
+
+
+def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rule]:
+    """Return the rules in the order in which they are tried: those with a text first, then the request's own first."""
+    own, shared = _listed(table, where), _listed(defaults, where)
+    if table.ok is not None:
+        shared = [rule for rule in shared if rule.outcome != "ok"]
+    usual = [_Rule(status, b"", "ok") for status in HAPPENED if table.ok is None and defaults.ok is None]
+    return sorted([*own, *shared, *usual], key=lambda rule: not rule.text)
+
+
+def _listed(table: HttpDefaults, where: str) -> list[_Rule]:
+    rules: dict[tuple[int, bytes], str] = {}
+    for outcome in OUTCOMES:
+        given = getattr(table, outcome, None)
+        for answer in [] if given is None else given if isinstance(given, list) else [given]:
+            if not (found := _ANSWER.fullmatch(str(answer))):
+                hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
+                raise UsageError(f"{where}: {answer!r} under {outcome} is no answer", hint)
+            if (other := rules.setdefault((int(found[1]), (found[2] or "").encode()), outcome)) != outcome:
+                raise UsageError(f"{where}: {answer!r} is under both {other} and {outcome}", "keep one of them")
+    return [_Rule(*answer, outcome) for answer, outcome in rules.items()]
+
+
+def _one_line(text: str) -> str:
+    return re.sub(r"[\r\n\0]", lambda found: _escaped(found[0]), text)
+
+
+def _is_json(body: bytes) -> bool:
+    try:
+        msgspec.json.decode(body)
+    except (ValueError, RecursionError):
+        return False
+    return True

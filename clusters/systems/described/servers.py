@@ -1,0 +1,158 @@
+"""The table [server]: the files and the command line of each node's server, from a program or from an image."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from kingslayer.clusters.packages.binaries import copy_binary, sha256
+from kingslayer.clusters.packages.foreign_image import unpack_image
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.steps import require_program
+from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.errors import UsageError
+from kingslayer.nodes import Node, Root
+
+
+class Launch(NamedTuple):
+    """How one server starts; see Node.start.
+
+    Attributes:
+        restarts: whether the server expects to be started again if it ends while the cluster forms.
+    """
+
+    argv: Sequence[str]
+    env: Mapping[str, str]
+    root: Root | None = None
+    restarts: bool = False
+
+
+class Servers(Protocol):
+    """Where the servers come from. Making such an object brings their files to this host, and may raise UsageError.
+
+    Attributes:
+        paths: what every node must be able to read.
+        builds: for run.json, the hash of each program and image.
+    """
+
+    paths: list[Path]
+    builds: dict[str, str]
+
+    def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
+        """Return how the server of the node with these values starts."""
+
+
+def commands_of(description: Description) -> dict[str, list[str]]:
+    """Return the words of the keys `start` and `first`, after checking all keys that say how a server starts.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+    server, where = description.server, description.where("server")
+    if server.start is None and server.image is None and server.compose is None:
+        raise UsageError(f"{where} lacks start, image or compose", 'add start = "./server --listen {ip}:7000"')
+    for key, others in {"compose": ("start", "first", "image", "files"), "image": ("files",)}.items():
+        if getattr(server, key) is not None and (more := [other for other in others if getattr(server, other)]):
+            raise UsageError(f"{where} has both {key} and {more[0]}", f"leave {more[0]} out")
+    if server.services and server.compose is None:
+        raise UsageError(f"{where} has services, but no compose", 'add compose = "compose.yaml"')
+    for name in server.config:
+        if not name or Path(name).is_absolute() or ".." in Path(name).parts:
+            raise UsageError(f"{where} config: {name!r} is not in the node's folder", "give a relative path")
+    for key in ("env", "config"):
+        templates.check(list(getattr(server, key).values()), description.placeholders, f"{where} {key}")
+    for key in ("image", "files"):
+        templates.check(getattr(server, key), ("version", *description.options), f"{where} {key}")
+    commands = {}
+    for key in ("start", "first"):
+        if (command := getattr(server, key)) is not None:
+            commands[key] = words = templates.words_of(command, f"{where} {key}")
+            templates.check(words, description.placeholders, f"{where} {key}")
+            templates.check(words[0], ("version", *description.options), f"{where} {key}: the program")
+    return commands
+
+
+class ProgramServers:
+    """Servers that are a program of this host. Files that the command names are shown to the nodes.
+
+    Args:
+        description: of the system.
+        chosen: the version and the options of the run.
+    """
+
+    def __init__(self, description: Description, chosen: Values) -> None:
+        self._description = description
+        self._commands = commands_of(description)
+        self._replaced: dict[str, Sequence[str]] = {}
+        self.paths: list[Path] = []
+        self.builds: dict[str, str] = {}
+        for key, (program, *arguments) in self._commands.items():
+            self._install(templates.fill(program, chosen), description.where("server", key))
+            for word in arguments:
+                if templates.names_in(word) <= chosen.keys():
+                    self._show(templates.fill(word, chosen))
+        for name in (templates.fill(each, chosen) for each in description.server.files):
+            if not (path := description.folder / name).exists():
+                where = description.where("server", "files")
+                raise UsageError(f"{where}: there is no {name}", f"relative paths begin in {description.folder}")
+            self.paths.append(path.resolve())
+
+    def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
+        """See Servers."""
+        words = _words(self._commands, values)
+        return Launch([each for word in words for each in self._replaced.get(word, (word,))], {})
+
+    def _install(self, program: str, where: str) -> None:
+        """Copy a program that is named by a path. The nodes look for any other one, such as java, on their PATH."""
+        path = require_program(program, self._description.folder, where)
+        if "/" in program:
+            try:
+                installed = copy_binary(path)
+            except UsageError as error:
+                raise UsageError(f"{where}: {error.message}", error.hint) from None
+            self._replaced[program] = installed.command
+            self.paths += installed.paths
+            self.builds["binary"] = sha256(path)
+
+    def _show(self, word: str) -> None:
+        """Make a relative path absolute, as in server.js or --config=./conf. A server works in its node's folder."""
+        found = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
+        if found is None or len(word) > 255:
+            return
+        path = self._description.folder / found[2]
+        if path.exists() if found[2].startswith(("./", "../")) else re.search("[./]", found[2]) and path.is_file():
+            self._replaced[word] = (f"{found[1]}{path.resolve()}",)
+            self.paths.append(path.resolve())
+
+
+class ImageServers:
+    """Servers that run in an image. The arguments are those of ProgramServers."""
+
+    def __init__(self, description: Description, chosen: Values) -> None:
+        self._commands = commands_of(description)
+        try:
+            self._image = unpack_image(templates.fill(description.server.image or "", chosen))
+        except UsageError as error:
+            raise UsageError(f"{description.where('server', 'image')}: {error.message}", error.hint) from None
+        self.paths = [self._image.folder]
+        self.builds = {"image": self._image.id}
+        if not (self._commands or self._image.entrypoint or self._image.command):
+            raise UsageError(f"{description.where('server')} lacks start", "add it: the image has no command")
+
+    def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
+        """See Servers. A command that begins with a flag is for the image's own program."""
+        image, argv = self._image, _words(self._commands, values)
+        if not argv:
+            argv = [*image.entrypoint, *image.command]
+        elif argv[0].startswith("-"):
+            argv = [*(image.entrypoint or image.command[:1]), *argv]
+        hosts = {node.name: node.ip for node in nodes}
+        return Launch(argv, image.environment, Root(str(image.folder), image.workdir, values["name"], hosts))
+
+
+def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
+    key = "first" if values["index"] == 1 and "first" in commands else "start"
+    return templates.fill_words(commands.get(key, ()), values)

@@ -1,0 +1,141 @@
+"""The table [status]: asks a node for its role, its term and its leader."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Literal
+
+import msgspec
+
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.facet import shown
+from kingslayer.clusters.systems.described.program import ProgramChannel
+from kingslayer.clusters.systems.described.requests import Place, Request, RequestTable
+from kingslayer.clusters.systems.described.steps import succeed
+from kingslayer.clusters.systems.described.tables import table
+from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.errors import ContractError, UsageError
+from kingslayer.nodes import node_named
+from kingslayer.protocols import Node, NodeStatus
+
+ROLES: Final = {
+    **dict.fromkeys(("leader", "primary", "master", "true"), "leader"),
+    **dict.fromkeys(("follower", "secondary", "replica", "standby", "false"), "follower"),
+    **dict.fromkeys(("candidate", "precandidate"), "candidate"),
+    **dict.fromkeys(("learner", "nonvoter", "observer"), "learner"),
+}
+"""The usual names of roles, in lower case, and without the "State" of Go's libraries."""
+
+
+class _StatusTable(RequestTable, kw_only=True):
+    request: str = ""
+    role: str | None = None
+    term: str | None = None
+    leader: str | None = None
+    id: str | None = None
+    roles: dict[str, Literal["leader", "follower", "candidate", "learner"]] = msgspec.field(default_factory=dict)
+    atomic: bool = False
+
+
+class Status:
+    """Asks with an HTTP request, or else through the client program.
+
+    Args:
+        description: of a system with the table [status].
+        values: returns the values of the placeholders for a node.
+        program: returns a channel to a new process of the client program.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+
+    def __init__(
+        self, description: Description, values: Callable[[Node], Values], program: Callable[[str, Node], ProgramChannel]
+    ) -> None:
+        self.where = where = description.where("status")
+        self._table = given = table(description.status, _StatusTable, where)
+        self._values, self._program = values, program
+        known = description.placeholders
+        self._request = Request(given, description.client, known, where) if given.request else None
+        if given.role is None if given.request else description.client.program is None:
+            raise UsageError(f"{where} needs request and role", 'add request = "GET :7000/status" and role = "/role"')
+        if given.atomic and given.request and given.term is None:
+            raise UsageError(f"{where} is atomic, but has no term", 'say where it stands, as in term = "/term"')
+        texts = {"role": given.role, "term": given.term, "leader": given.leader}
+        templates.check(given.id, known, f"{where} id")
+        if given.id is not None and given.id.startswith("/"):
+            texts["id"] = given.id
+        self._places = {name: Place(text, known, f"{where} {name}") for name, text in texts.items() if text is not None}
+        self._nodes: Sequence[Node] = ()
+        self._names: dict[str, str] = {}
+        self._idle: dict[str, ProgramChannel] = {}
+
+    async def reset(self, nodes: Sequence[Node]) -> None:
+        """Forget the last cluster."""
+        idle, self._idle, self._nodes = self._idle, {}, nodes
+        await asyncio.gather(*(channel.close() for channel in idle.values()))
+        self._names = {}
+        if self._table.id is not None and "id" not in self._places:
+            self._names = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
+
+    async def ask(self, node: Node) -> NodeStatus:
+        """See HasStatus."""
+        said = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
+        if "id" in said:
+            self._names[str(said["id"])] = node.name
+        try:
+            term = msgspec.convert(said.get("term"), int | None, strict=False)
+        except msgspec.ValidationError:
+            raise ContractError(f"{self.where}: the term {shown(said['term'])} is no integer", "correct term") from None
+        leader = self.name_of(said.get("leader"))
+        return NodeStatus(self._role(said.get("role")), term, leader, atomic=self._table.atomic)
+
+    def name_of(self, leader: Any) -> str | None:
+        """Return the name of the node that a server names as its leader; None if it names none.
+
+        Raises:
+            ContractError: the description does not say how the server names its nodes.
+        """
+        if leader in (None, ""):
+            return None
+        if self._table.id is not None:
+            return self._names.get(str(leader))  # 0 or -1 may stand for nobody
+        if (name := node_named(str(leader), self._nodes)) is None:
+            hint = 'say how the server names its nodes, as in id = "{index}"'
+            raise ContractError(f"{self.where}: the leader {shown(leader)} is no name or address of a node", hint)
+        return name
+
+    def _role(self, role: Any) -> str:
+        text = role if isinstance(role, str) else shown(role)
+        found = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
+        if found is None:
+            hint = f'say what it is, as in roles = {{ {shown(text)} = "follower" }}'
+            raise ContractError(f"{self.where}: the role {shown(role)} is not known", hint)
+        return found
+
+    async def _by_http(self, request: Request, node: Node) -> Mapping[str, Any]:
+        values = self._values(node)
+        reply = await succeed(request, values)
+        said = {name: place.read(reply, values, may_lack=name == "leader") for name, place in self._places.items()}
+        return {name: value for name, value in said.items() if value is not msgspec.UNSET}
+
+    async def _by_program(self, node: Node) -> Mapping[str, Any]:
+        """Keep one process for each node, and replace it after any error."""
+        idle = self._idle.pop(node.name, None)
+        channel = idle or self._program("status", node)
+        try:
+            if idle is None:
+                await channel.open()
+            said = await channel.call("status", {})
+            if not isinstance(said, dict):
+                raise ContractError(
+                    f"{channel.source}: the status is {shown(said)}", "answer with role, term and leader"
+                )
+            self._idle.setdefault(node.name, channel)
+            return said
+        finally:
+            if self._idle.get(node.name) is not channel:
+                await channel.close()

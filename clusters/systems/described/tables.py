@@ -1,0 +1,67 @@
+"""Turns tables of a description into structs, with errors that name the file and the key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from difflib import get_close_matches
+from typing import Any, TypeVar
+
+import msgspec
+
+from kingslayer.errors import UsageError
+
+T = TypeVar("T", bound=msgspec.Struct)
+
+_TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", "object": "a table", "array": "a list"}
+
+
+def table(raw: Any, kind: type[T], where: str) -> T:
+    """Return a table as a struct.
+
+    Args:
+        raw: as tomllib read it.
+        kind: the struct. Its fields are the keys that the table may have.
+        where: the file and the table, for messages.
+
+    Raises:
+        UsageError: a key is unknown or missing, or a value has a wrong type.
+    """
+    fields = msgspec.structs.fields(kind)
+    keys = [field.name for field in fields]
+    require_keys(raw, keys, [field.name for field in fields if field.required], where)
+    try:
+        return msgspec.convert(raw, kind)
+    except msgspec.ValidationError as error:
+        what, _, key = str(error).replace(" | null", "").partition(" - at `$.")
+        what = re.sub(r"`([^`]*)`", lambda types: _in_words(types[1]), what[0].lower() + what[1:])
+        raise UsageError(f"{where} {key.rstrip('`')}: {what}", "see docs/how-to-describe.md") from None
+
+
+def require_keys(raw: Any, known: Collection[str], required: Collection[str], where: str) -> None:
+    """Check that something is a table, with only the known keys and all required ones.
+
+    Raises:
+        UsageError: it is not.
+    """
+    if not isinstance(raw, dict):
+        raise UsageError(f"{where} is no table", f"write a table with the keys {', '.join(known)}")
+    for key in raw:
+        require_known(key, known, f"{where} has an unknown key {key!r}")
+    if missing := [key for key in required if key not in raw]:
+        raise UsageError(f"{where} lacks {', '.join(missing)}", "add it: see docs/how-to-describe.md")
+
+
+def require_known(word: str, known: Collection[str], message: str) -> None:
+    """Check that a word is one of the known ones.
+
+    Raises:
+        UsageError: it is not. The hint names the most similar one.
+    """
+    if word not in known:
+        guess = "".join(f"did you mean {close}? Or " for close in get_close_matches(word, known, n=1))
+        raise UsageError(message, f"{guess}choose one of {', '.join(known)}")
+
+
+def _in_words(types: str) -> str:
+    return " or ".join(_TOML_WORDS.get(name, name) for name in types.split(" | "))

@@ -1,0 +1,103 @@
+"""Placeholders such as {ip} and {value:base64}. A value is put in once, and is never parsed again."""
+
+from __future__ import annotations
+
+import base64
+import re
+import shlex
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.clusters.systems.described.tables import require_known
+from kingslayer.errors import UsageError
+
+ENCODINGS: Final = ("text", "base64")
+STORED: Final = frozenset({"value", "old", "new", "result"})
+"""The arguments that a server stores. In a text they are always JSON, so that "1" comes back as "1" and not as 1."""
+
+_NAME: Final = r"[A-Za-z_][\w.-]*"
+_PLACEHOLDER: Final = re.compile(rf"\{{(\{{{_NAME}(?::\w+)?\}})\}}|\{{({_NAME})(?::(\w+))?\}}")
+"""{{name}} stands for the text {name}. Other braces, as in JSON, stay as they are."""
+
+_SHELL: Final = re.compile(r"&&|\|\|?|;|&|<|\d?>>?(&\d)?")
+
+Values = Mapping[str, Any]
+
+
+def names_in(template: Any) -> set[str]:
+    """Return the names of the placeholders in a text, or in all texts of a list or a table."""
+    return {found[2] for text in _texts(template) for found in _PLACEHOLDER.finditer(text) if found[2]}
+
+
+def check(template: Any, known: Collection[str], where: str) -> None:
+    """Check the placeholders in a text, or in all texts of a list or a table.
+
+    Raises:
+        UsageError: a name or an encoding is unknown.
+    """
+    for text in _texts(template):
+        for found in _PLACEHOLDER.finditer(text):
+            if found[2]:
+                require_known(found[2], known, f"{where} has an unknown placeholder {found[0]}")
+            if found[3]:
+                require_known(found[3], ENCODINGS, f"{where} has an unknown encoding in {found[0]}")
+
+
+def fill(text: str, values: Values, escape: Callable[[str], str] = str) -> str:
+    """Return a text with its placeholders replaced. `escape` is applied to each value."""
+    return _PLACEHOLDER.sub(lambda found: found[1] or escape(_as_text(found[2], found[3], values)), text)
+
+
+def fill_json(template: Any, values: Values) -> Any:
+    """Return JSON with its placeholders replaced. A string that is just one placeholder gets the value's own type."""
+    if isinstance(template, dict):
+        return {fill(key, values): fill_json(item, values) for key, item in template.items()}
+    if isinstance(template, list):
+        return [fill_json(item, values) for item in template]
+    if not isinstance(template, str):
+        return template
+    whole = _PLACEHOLDER.fullmatch(template)
+    return values[whole[2]] if whole and whole[2] and not whole[3] else fill(template, values)
+
+
+def fill_words(words: Sequence[str], values: Values) -> list[str]:
+    """Return a command line. A word such as --bug={bug} is left out if all of its placeholders are empty."""
+    kept = [word for word in words if not (names := names_in(word)) or any(values[name] != "" for name in names)]
+    return [fill(word, values) for word in kept]
+
+
+def words_of(command: str | list[str], where: str) -> list[str]:
+    """Split a command into words as a shell would, before any value is put in. No shell runs it.
+
+    Raises:
+        UsageError: it is empty, has an open quote, or needs a shell.
+    """
+    try:
+        words = shlex.split(command.replace("\\\n", " ")) if isinstance(command, str) else command
+    except ValueError as error:
+        raise UsageError(f"{where}: {str(error).lower()}", "close the quote, or write a list of words") from None
+    if not words or not words[0]:
+        raise UsageError(f"{where} is empty", "give a program and its arguments")
+    if any("\0" in word for word in words):
+        raise UsageError(f"{where} has a NUL character", "remove it")
+    if isinstance(command, str) and (signs := [word for word in words if _SHELL.fullmatch(word)]):
+        raise UsageError(f"{where} has {signs[0]}, but no shell runs it", "put the commands into a script")
+    if re.match(r"\w+=", words[0]):
+        raise UsageError(f"{where} begins with {words[0]}, but no shell runs it", "set variables with the key env")
+    return words
+
+
+def _as_text(name: str, encoding: str | None, values: Values) -> str:
+    value = values[name]
+    text = value if isinstance(value, str) and name not in STORED else msgspec.json.encode(value).decode()
+    return base64.b64encode(text.encode()).decode() if encoding == "base64" else text
+
+
+def _texts(template: Any) -> list[str]:
+    if isinstance(template, dict):
+        template = [*template, *template.values()]
+    if isinstance(template, list):
+        return [text for item in template for text in _texts(item)]
+    return [template] if isinstance(template, str) else []
