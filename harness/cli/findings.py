@@ -57,12 +57,13 @@ def triage(folder: Path, yes: bool) -> None:
     """
     import msgspec
 
+    from kingslayer.format_version import decoded
     from kingslayer.harness.batch.night.formats import JSON
     from kingslayer.harness.batch.night.known import add_known, read_known
     from kingslayer.harness.batch.night.results import Results
 
     try:
-        results = msgspec.json.decode((folder / JSON).read_bytes(), type=Results)
+        results = decoded((folder / JSON).read_bytes(), Results, folder / JSON)
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(f"{folder} has no results of a night: {error}", "give one like store/latest-night") from None
     path = (folder / results.known_file).resolve()

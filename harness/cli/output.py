@@ -123,6 +123,6 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
 
 def json_result(summary: Summary) -> None:
     """Print a verdict as one JSON object."""
-    import msgspec
+    from kingslayer.format_version import stamped
 
-    say(msgspec.json.encode(summary).decode())
+    say(stamped(summary).decode())

@@ -6,6 +6,8 @@ import contextlib
 import errno
 import os
 import stat
+import warnings
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
@@ -14,7 +16,11 @@ import msgspec
 
 from kingslayer.config import RunRecord
 from kingslayer.errors import ClusterError, HistoryError
-from kingslayer.history import History
+from kingslayer.format_version import UPGRADE, decoded, is_later, stamped, unstamped
+from kingslayer.history import History, HistoryWarning
+from kingslayer.limits import cut
+from kingslayer.op import END, Op
+from kingslayer.release import VERSION
 from kingslayer.verdict import Summary
 
 HISTORY: Final = "history.jsonl"
@@ -91,8 +97,8 @@ class RunFolder:
         return path
 
     def write_json(self, name: str, value: Any) -> Path:
-        """Write a struct as indented JSON, and return the path."""
-        return self.write(name, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+        """Write a struct as indented JSON that says its format, and return the path."""
+        return self.write(name, msgspec.json.format(stamped(value), indent=2) + b"\n")
 
     def open(self, name: str) -> BinaryIO:
         """Open a file of the run for reading.
@@ -106,7 +112,7 @@ class RunFolder:
         """Return the content of run.json; None if there is no such file.
 
         Raises:
-            HistoryError: the file is corrupt.
+            HistoryError: the file is corrupt, or newer than this release.
         """
         return self._read(RUN, RunRecord)
 
@@ -114,15 +120,15 @@ class RunFolder:
         """Return the content of verdict.json; None if there is no such file.
 
         Raises:
-            HistoryError: the file is corrupt.
+            HistoryError: the file is corrupt, or newer than this release.
         """
         return self._read(VERDICT, Summary)
 
     def history(self) -> History:
-        """Return the history.
+        """Return the history. If a later release did the run, a HistoryWarning says so.
 
         Raises:
-            HistoryError: the file is missing or corrupt.
+            HistoryError: the file is missing, corrupt, or newer than this release.
         """
         path = self.path / HISTORY
         try:
@@ -130,7 +136,24 @@ class RunFolder:
                 data = file.read()
         except OSError as error:
             raise HistoryError(f"{path}: {error.strerror}", "give the folder of a run, such as store/latest") from error
-        return History.decode(data, path)
+        with self._blaming_a_later_release():
+            history = History.decode(data + self._missing_end(data), path)
+        if later := self._later_release():
+            message = (
+                f"the run is newer than this kingslayer: {later} wrote it. What {VERSION} does not know is ignored"
+            )
+            warnings.warn(HistoryWarning(message), stacklevel=2)
+        return history
+
+    def _later_release(self) -> str:
+        """Return the version of the release that did the run, if it is later than this one; else "".
+
+        Raises:
+            HistoryError: the run has a format that this release does not know.
+        """
+        versions = unstamped(self._head(), self.path).get("versions")
+        version = versions.get("kingslayer") if isinstance(versions, dict) else None
+        return cut(version) if isinstance(version, str) and is_later(version) else ""
 
     def logs(self, tail_bytes: int = LOG_BYTES) -> dict[str, dict[str, str]]:
         """Return the last `tail_bytes` of each log, by node and name of the log."""
@@ -148,14 +171,47 @@ class RunFolder:
         path = self.path / name
         try:
             with _opened(path) as file:
-                return msgspec.json.decode(file.read(), type=kind)
+                return decoded(file.read(), kind, path)
         except FileNotFoundError:
             return None
         except (OSError, ValueError, RecursionError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
-            raise HistoryError(
-                f"cannot read {path}: {reason}", "if the file was edited, correct it; the history may be intact"
-            ) from error
+            with self._blaming_a_later_release():
+                raise HistoryError(
+                    f"cannot read {path}: {reason}", "if the file was edited, correct it; the history may be intact"
+                ) from error
+
+    def _head(self) -> dict[str, Any]:
+        """Return run.json as plain JSON; empty if it cannot be read."""
+        with contextlib.suppress(OSError, ValueError, RecursionError), self.open(RUN) as file:
+            return msgspec.json.decode(file.read(), type=dict[str, Any])
+        return {}
+
+    @contextlib.contextmanager
+    def _blaming_a_later_release(self) -> Iterator[None]:
+        """Call a file that cannot be read newer, and not damaged, if a later release did the run."""
+        later = self._later_release()
+        try:
+            yield
+        except HistoryError as error:
+            if not later:
+                raise
+            message = f"the run is newer than this kingslayer: {later} wrote it, and this is {VERSION}"
+            raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
+
+    def _missing_end(self, history: bytes) -> bytes:
+        """Return the event `end` for a finished run of the release b1d8bbb, which wrote none; else nothing."""
+        head = self._head()
+        is_of_b1d8bbb = "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
+        if not (is_of_b1d8bbb and (self.path / VERDICT).exists() and history.endswith(b"}\n")):
+            return b""
+        try:
+            last = msgspec.json.decode(history[history.rfind(b"\n", 0, -1) + 1 :], type=Op)
+        except (ValueError, RecursionError):
+            return b""  # History.decode names the line
+        is_whole = b'"process":"run","type":"ok","f":"final"' in history
+        end = Op(last.index + 1, last.time, "run", "ok" if is_whole else "info", END)
+        return b"" if last.f == END else msgspec.json.encode(end) + b"\n"
 
 
 def _opened(path: str | Path, folder: int | None = None) -> BinaryIO:

@@ -11,6 +11,7 @@ import msgspec
 
 from kingslayer.config import Schedule, Step, When
 from kingslayer.errors import UsageError
+from kingslayer.format_version import stamped
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MOMENTS
 from kingslayer.nemesis.schedule.overlap import conflict_of_steps
@@ -30,7 +31,7 @@ class _Schedule(Schedule, frozen=True, forbid_unknown_fields=True):
 
 def dump(schedule: Schedule, path: Path) -> None:
     """Write a schedule to a file, in a form that people can edit."""
-    path.write_bytes(msgspec.json.format(msgspec.json.encode(schedule), indent=2) + b"\n")
+    path.write_bytes(msgspec.json.format(stamped(schedule), indent=2) + b"\n")
 
 
 def load(path: Path, nodes: Sequence[str]) -> Schedule:

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer.errors import UsageError
+from kingslayer.format_version import unstamped
 from kingslayer.limits import DIGITS_MAX, TOO_DEEP, TOO_MANY_DIGITS, cut, is_too_deep
 from kingslayer.text_files import read_text
 
@@ -35,6 +36,7 @@ def read_toml(path: Path, kind: type[T], hint: str = "") -> T:
 
     Raises:
         UsageError: the file cannot be read, is past a limit, or has a wrong key or value.
+        HistoryError: its key `format` is that of a later release.
     """
     return _read(path, "TOML", tomllib.loads, kind, hint)
 
@@ -47,7 +49,7 @@ def read_json(path: Path, kind: type[T], hint: str = "") -> T:
 def _read(path: Path, language: str, parse: Callable[[str], Any], kind: type[T], hint: str) -> T:
     text = read_text(path, hint)
     try:
-        content = parse(text)
+        content = unstamped(parse(text), path)
         if is_too_deep(content):
             raise UsageError(TOO_DEEP)
         _check_scalars(content, "the content")

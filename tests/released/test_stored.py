@@ -61,7 +61,9 @@ def test_a_run_opens_whole(name):
     assert holds(as_json(folder.record()), json.loads((path / "run.json").read_text()))
     assert holds(as_json(folder.summary()), json.loads((path / "verdict.json").read_text()))
     lines = (path / "history.jsonl").read_text().splitlines()
-    assert holds(as_json(list(folder.history().events)), [json.loads(line) for line in lines])
+    events = list(folder.history().events)
+    assert holds(as_json(events[: len(lines)]), [json.loads(line) for line in lines])
+    assert [event.f for event in events[len(lines) :]] == ["end"] * name.startswith("b1d8bbb")
     assert set(folder.logs()) == {node.name for node in (path / "nodes").iterdir()}
     if (schedule := path / "schedule.json").exists():
         assert holds(as_json(schedules.load(schedule, list(folder.logs()))), json.loads(schedule.read_text()))
@@ -81,6 +83,14 @@ def test_a_run_gets_its_verdict_again(name):
     assert {each.kind for each in stored.anomalies} - RENAMED.get(name, set()) <= {
         each.kind for each in summary.anomalies
     }
+
+
+@pytest.mark.parametrize("gone", [None, "verdict.json"])
+def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_path):
+    """b1d8bbb recorded no event `end`, and that alone is no sign of a kill."""
+    folder = shutil.copytree(RUNS["b1d8bbb-lease-valid"], tmp_path / "run", ignore=lambda *_: [gone])
+    summary, _ = check(folder, "", None, pytest.fail)
+    assert ["killed" in reason for reason in summary.reasons] == [True] * bool(gone)
 
 
 @pytest.mark.parametrize("name", [name for name in RUNS if "invalid" in name or "maelstrom" in name or "coord" in name])

@@ -13,6 +13,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from kingslayer.errors import ClusterError, HistoryError, UsageError
+from kingslayer.format_version import decoded, stamped
 from kingslayer.harness.batch.children import Outcome
 from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.run.store import RunFolder
@@ -49,7 +50,7 @@ class Journal:
         data = file.read()
         whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
-            lines = msgspec.json.Decoder(_Line).decode_lines(whole)
+            lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
         except msgspec.DecodeError as error:
             raise HistoryError(f"{folder / RUNS}: {error}", f"remove {folder / UNFINISHED} to begin anew") from None
         file.truncate(len(whole))
@@ -60,7 +61,7 @@ class Journal:
         """Add a run, and flush it to the disk."""
         self.outcomes.append(outcome)
         self.elapsed_s = elapsed_s
-        self._file.write(msgspec.json.encode(_Line(elapsed_s, outcome)) + b"\n")
+        self._file.write(stamped(_Line(elapsed_s, outcome)) + b"\n")
         self._file.flush()
         os.fsync(self._file)
 
@@ -75,11 +76,12 @@ def open_journal(store: Path, night: Night, seed: int) -> Iterator[Journal]:
 
     Raises:
         UsageError: another command works on this night.
-        HistoryError: its journal is damaged.
+        HistoryError: its journal is damaged, or a later release has an unfinished night in the store.
         ClusterError: the store cannot be written.
     """
     folder, seed = _unfinished(store, night) or (store / f"night-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3], seed)
-    RunFolder(folder).write_json(UNFINISHED, _Start(night, seed))
+    if not (folder / UNFINISHED).exists():  # it may have members of a later release
+        RunFolder(folder).write_json(UNFINISHED, _Start(night, seed))
     try:
         with (folder / RUNS).open("a+b") as file:
             try:
@@ -96,6 +98,6 @@ def open_journal(store: Path, night: Night, seed: int) -> Iterator[Journal]:
 def _unfinished(store: Path, night: Night) -> tuple[Path, int] | None:
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
-            if (start := msgspec.json.decode(path.read_bytes(), type=_Start)).night == night:
+            if (start := decoded(path.read_bytes(), _Start, path)).night == night:
                 return path.parent, start.seed
     return None

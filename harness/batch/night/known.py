@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-import json
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from kingslayer.errors import UsageError
+from kingslayer.format_version import FORMAT
 from kingslayer.harness.batch.night.plan import read_toml
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.printable import visible
+from kingslayer.limits import cut
+from kingslayer.quoting import toml_string
+from kingslayer.text_files import read_text
 
 
-class Known(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Known(msgspec.Struct, frozen=True):
     """A kind of anomaly in one version of a system. `note` and `replay` are for people."""
 
     system: str
@@ -37,13 +41,24 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
     finding: list[Known] = []
 
 
-def read_known(path: Path) -> list[Known]:
+def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> list[Known]:
     """Return the findings in a file; none if it does not exist.
+
+    Args:
+        path: of the file.
+        warn: is told of keys that mean nothing to this release.
 
     Raises:
         UsageError: it is malformed.
+        HistoryError: it has the format of a later release.
     """
-    return read_toml(path, _File).finding if path.exists() else []
+    if not path.exists():
+        return []
+    findings = read_toml(path, _File).finding
+    keys = {key for table in read_toml(path, dict[str, Any]).get("finding", ()) for key in table}
+    if unknown := sorted(keys - {*Known.__struct_fields__}):
+        warn(f"{path}: these keys are misspelt or newer than this kingslayer, and ignored: {cut(', '.join(unknown))}")
+    return findings
 
 
 def add_known(path: Path, known: Known) -> None:
@@ -53,11 +68,8 @@ def add_known(path: Path, known: Known) -> None:
         UsageError: it has its findings in an inline array.
         ClusterError: it cannot be written.
     """
-    before = path.read_text(encoding="utf-8") if path.exists() else "# These findings do not fail a night.\n"
-    fields = (
-        f"{name} = {json.dumps(visible(getattr(known, name)), ensure_ascii=False)}\n"
-        for name in Known.__struct_fields__
-    )
+    before = read_text(path, "") if path.exists() else f"# These findings do not fail a night.\nformat = {FORMAT}\n"
+    fields = (f"{name} = {toml_string(getattr(known, name))}\n" for name in Known.__struct_fields__)
     text = f"{before}\n[[finding]]\n{''.join(fields)}"
     try:
         msgspec.toml.decode(text)

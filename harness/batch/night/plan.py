@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from kingslayer import settings_files
 from kingslayer.config import OPTIONS, RunConfig, families
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch import campaign
@@ -68,17 +69,8 @@ class Series(NamedTuple):
 
 
 def read_toml(path: Path, kind: type[T]) -> T:
-    """Return the content of a file.
-
-    Raises:
-        UsageError: it cannot be read, or has a wrong key or value.
-    """
-    try:
-        return msgspec.toml.decode(path.read_text(encoding="utf-8-sig"), type=kind)
-    except OSError as error:
-        raise UsageError(f"{path}: {error.strerror}") from None
-    except (msgspec.DecodeError, UnicodeError) as error:
-        raise UsageError(f"{path}: {error}", "docs/how-to-night.md describes the file") from None
+    """Return the content of a night's file, as settings_files.read_toml does."""
+    return settings_files.read_toml(path, kind, "docs/how-to-night.md describes the file")
 
 
 def series_of(night: Night, path: Path) -> list[Series]:

@@ -46,7 +46,7 @@ def run_night(
     """
     night = read_toml(path, Night)
     series, known_file = series_of(night, path), path.parent / night.known
-    known = read_known(known_file)
+    known = read_known(known_file, tell)
     for one in series:
         with suppress(*[ClusterError] if scheduler else []):  # only the workers need a backend
             campaign.check([one.config])

@@ -143,7 +143,7 @@ def test_weights_hold_at_any_time() -> None:
         (RUNS.replace("none", "upgrade"), "no upgrade with memory"),
         (f'known = "night.toml"\n{RUNS}', "unknown field"),
         (RUNS * 2, "is there twice"),
-        ("[[runs", "night.toml: Expected"),
+        ("[[runs", "night.toml: not TOML: Expected"),
     ],
 )
 def test_a_mistake_is_told_before_the_first_run(text: str, told: str) -> None:
