@@ -42,11 +42,15 @@ _MISSING: Final = ("comments", "sequential")
 """Models of elle-cli that kingslayer lacks."""
 
 
+def _warn(text: str) -> None:
+    warnings.warn(HistoryWarning(text), stacklevel=2)
+
+
 def check(
-    path: Path,
-    model: str,
-    time_limit_s: float | None,
-    warn: Callable[[str], None],
+    path: Path | str,
+    model: str = "",
+    time_limit_s: float | None = None,
+    warn: Callable[[str], None] = _warn,
     form: str = detect.AUTO,
     choices: detect.Choices = detect.NO_CHOICES,
     consistency: str = "",
@@ -57,7 +61,7 @@ def check(
         path: of the folder or the file.
         model: its name; "" takes the checkers of the run's workload, or the model that the format implies.
         time_limit_s: after this time the verdict is unknown; None: the limit of the checker.
-        warn: receives defects of the file.
+        warn: receives defects of the file. By default each is a HistoryWarning.
         form: name of the file's format.
         choices: how to interpret the file.
         consistency: the level of isolation that transactions must keep; "" takes the strongest one.
@@ -69,6 +73,7 @@ def check(
         UsageError: there is no such path, model or format, or choices were given for the folder of a run.
         HistoryError: the history is corrupt or empty.
     """
+    path = Path(path)
     if not path.exists() and path != STANDARD_INPUT:
         raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
     limits = _limits(model, time_limit_s, consistency)

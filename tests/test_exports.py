@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.source import module_name, parsed, product_files
+import kingslayer
+from tests.source import ROOT, module_name, parsed, product_files
 
 
 def exported(path: Path) -> list[str]:
@@ -43,3 +44,12 @@ def test_the_public_face_is_light() -> None:
     code = f"import sys, kingslayer; print(sorted({heavy} & set(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+def test_a_path_and_a_model_are_enough_for_a_check(tmp_path):
+    """`kingslayer.check` takes a path as text, and tells a defect of the file as a warning."""
+    history = (ROOT / "tests/released/c82282b/runs/register-invalid/1/history.jsonl").read_text()
+    (tmp_path / "history.jsonl").write_text(history + '{"index":')
+    with pytest.warns(kingslayer.HistoryWarning, match="half-written"):
+        summary, _ = kingslayer.check(f"{tmp_path}/history.jsonl", "cas-register")
+    assert summary.verdict == "invalid"

@@ -18,6 +18,7 @@ from tests.source import FOLDERS, ROOT, module_name, product_files
 PACKAGES = "kingslayer/clusters/packages"
 DATA = {
     "kingslayer/py.typed",
+    "kingslayer/__init__.pyi",
     f"{PACKAGES}/SHA256SUMS",
     f"{PACKAGES}/image/Dockerfile",
     f"{PACKAGES}/image/unpacked.Dockerfile",

@@ -3,111 +3,22 @@
     from kingslayer import Definite, Indefinite      # for clients of your own system
     from kingslayer import History, checker_for      # to check a history
 
-Each name is loaded when it is first used, so that `import kingslayer` is fast.
+__init__.pyi lists them. Each name is loaded when it is first used, so that `import kingslayer` is fast.
 """
 
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kingslayer import forwarding, old_names
 from kingslayer.release import VERSION as __version__  # noqa: F401, N811
 
-if TYPE_CHECKING:
-    from kingslayer.checkers import checker_for
-    from kingslayer.config import RunConfig, Schedule, Step
-    from kingslayer.errors import (
-        AnomalyFound,
-        ClusterError,
-        ContractError,
-        Definite,
-        FaultError,
-        HarnessError,
-        HistoryError,
-        Inconclusive,
-        Indefinite,
-        InternalError,
-        NotLeader,
-        OpError,
-        UsageError,
-    )
-    from kingslayer.facets import (
-        Change,
-        Claim,
-        Election,
-        ElectionEvent,
-        Facet,
-        Grant,
-        Leadership,
-        Lease,
-        Leases,
-        Lock,
-        Member,
-        Membership,
-        Register,
-        Task,
-        Tasks,
-        TaskStatus,
-        Watch,
-    )
-    from kingslayer.harness.check import check
-    from kingslayer.harness.cluster.session import run
-    from kingslayer.harness.cluster.standing import StandingCluster
-    from kingslayer.harness.containers.api import Containers
-    from kingslayer.harness.libraries.run import Workers
-    from kingslayer.harness.plugin.runs import RunWorkload
-    from kingslayer.harness.run.observer import Observer, Progress, Result
-    from kingslayer.history import History
-    from kingslayer.op import Call, Op
-    from kingslayer.protocols import (
-        Backend,
-        Checker,
-        Client,
-        FacetFactory,
-        HasDigest,
-        HasLogPatterns,
-        HasMembership,
-        HasStatus,
-        Node,
-        NodeDigest,
-        NodeStatus,
-        System,
-        Unavailable,
-    )
-    from kingslayer.verdict import Anomaly, Summary, Verdict
+with open(f"{__path__[0]}/__init__.pyi", encoding="utf-8") as _stub:
+    _HOMES = {words[3]: words[1] for words in map(str.split, _stub) if words[:1] == ["from"]}
+"""The module of each public name."""
 
-_NAMES = {
-    "kingslayer.checkers": "checker_for",
-    "kingslayer.harness.check": "check",
-    "kingslayer.harness.containers.api": "Containers",
-    "kingslayer.harness.libraries.run": "Workers",
-    "kingslayer.config": "RunConfig Schedule Step",
-    "kingslayer.errors": "AnomalyFound ClusterError ContractError Definite FaultError HarnessError HistoryError "
-    "Inconclusive Indefinite InternalError NotLeader OpError UsageError",
-    "kingslayer.facets": "Change Claim Election ElectionEvent Facet Grant Leadership Lease Leases Lock Member "
-    "Membership Register Task TaskStatus Tasks Watch",
-    "kingslayer.history": "History",
-    "kingslayer.op": "Call Op",
-    "kingslayer.protocols": "Backend Checker Client FacetFactory HasDigest HasLogPatterns HasMembership "
-    "HasStatus Node NodeDigest NodeStatus System Unavailable",
-    "kingslayer.harness.plugin.runs": "RunWorkload",
-    "kingslayer.harness.run.observer": "Observer Progress Result",
-    "kingslayer.harness.cluster.session": "run",
-    "kingslayer.harness.cluster.standing": "StandingCluster",
-    "kingslayer.verdict": "Anomaly Summary Verdict",
-}
-_HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}
-
-__all__ = [
-    "Anomaly", "AnomalyFound", "Backend", "Call", "Change", "Checker", "Claim", "Client", "ClusterError",
-    "Containers", "ContractError", "Definite", "Election", "ElectionEvent", "Facet", "FacetFactory", "FaultError",
-    "Grant", "HarnessError", "HasDigest", "HasLogPatterns", "HasMembership", "HasStatus", "History", "HistoryError",
-    "Inconclusive", "Indefinite", "InternalError", "Leadership", "Lease", "Leases", "Lock", "Member", "Membership",
-    "Node", "NodeDigest", "NodeStatus", "NotLeader", "Observer", "Op", "OpError", "Progress", "Register", "Result",
-    "RunConfig", "RunWorkload", "Schedule", "StandingCluster", "Step", "Summary", "System", "Task",
-    "TaskStatus", "Tasks", "Unavailable", "UsageError", "Verdict", "Watch", "Workers", "check", "checker_for", "run",
-]  # fmt: skip
+__all__ = sorted(_HOMES)
 
 
 def __getattr__(name: str) -> Any:
