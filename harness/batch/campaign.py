@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Generator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median_low
@@ -19,7 +18,9 @@ from rich.text import Text
 from kingslayer import workloads
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.batch.children import Children, Outcome, combination
+from kingslayer.harness.batch.local_workers import LocalWorkers, usual_jobs
+from kingslayer.harness.batch.outcome import Outcome, combination
+from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.registry import find_system, split_system
@@ -101,25 +102,23 @@ def check(configs: Sequence[RunConfig]) -> None:
             raise UsageError(what, error.hint) from error
 
 
-def execute(configs: Sequence[RunConfig], store: Path, jobs: int = 1) -> Generator[Outcome]:
-    """Do the runs, `jobs` at a time, and yield their results in order.
+def execute(configs: Sequence[RunConfig], store: Path, jobs: int | None = None) -> Generator[Outcome]:
+    """Do the runs, and yield their results in order.
 
     After an interrupt, or when the caller wants no more results, no further run starts, and the others end early.
 
     Args:
         configs: of the runs.
         store: the folder that keeps the runs.
-        jobs: number of runs at the same time.
+        jobs: number of runs at a time. By default 1, or one on each processor if all runs are simulated.
 
     Raises:
         UsageError: a run is not possible as configured.
     """
-    children = Children()
-    with children.stopping(), ThreadPoolExecutor(jobs) as pool:
-        try:
-            yield from filter(None, pool.map(lambda config: children.run(config, store), configs))
-        finally:
-            children.stop()
+    if any(config.hosts for config in configs):  # a host serves one run at a time
+        jobs = 1
+    with Pool(LocalWorkers(store, jobs or usual_jobs(configs))) as pool:
+        yield from map(Outcome.require_possible, pool.in_order(configs))
 
 
 def by_row(outcomes: Sequence[Outcome]) -> dict[tuple[str, str, str], list[Outcome]]:

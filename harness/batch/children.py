@@ -1,16 +1,14 @@
-"""Runs as processes of their own, `kingslayer run … --json`.
+"""A run as a process of its own, `kingslayer run … --json`.
 
 So a run that crashes or enters network namespaces does not affect others, and each has a command that repeats it.
 """
 
 from __future__ import annotations
 
-import contextlib
-import signal
 import subprocess
 import sys
-import time
-from collections.abc import Iterator
+import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -18,86 +16,49 @@ import msgspec
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.verdict import Summary
 
 COMMAND: Final = (sys.executable, "-P", "-c", "from kingslayer.harness.cli.main import main; main()")
 
 
-class Outcome(msgspec.Struct, frozen=True):
-    """One run: its configuration, its result, and how many seconds its process took.
+class Child:
+    """The process of one run. It has a session of its own, so only the pool sends it signals.
 
-    `variant` tells rows apart that differ only in other settings than system, workload and faults.
+    Args:
+        config: of the run.
+        store: keeps the run; None keeps nothing.
+        shows_progress: the process writes to this process's stderr.
     """
 
-    config: RunConfig
-    summary: Summary
-    seconds: float = 0.0
-    variant: str = ""
+    def __init__(self, config: RunConfig, store: Path | None, *, shows_progress: bool = False) -> None:
+        self._config, self._files = config, ExitStack()
+        place = store or self._files.enter_context(tempfile.TemporaryDirectory(prefix="kingslayer-"))
+        words = config.words()[1:]
+        at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
+        argv = [*COMMAND, *words[:at], "--store", str(place), "--json", *words[at:]]
+        stderr = None if shows_progress else subprocess.PIPE
+        self.process = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)  # noqa: S603
 
-    @property
-    def combination(self) -> tuple[str, str, str]:
-        """See `combination`."""
-        return combination(self.config, self.variant)
-
-    def line(self) -> str:
-        """Return one line that says how the run ended."""
-        summary = self.summary
-        what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
-        why = summary.anomalies[0].summary if summary.anomalies else summary.error
-        return f"{what}: {why}" if why else what
-
-
-def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
-    """Return the system with its version, the workload with its variant, and the families of faults."""
-    return config.system_and_version(), f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"
-
-
-class Children:
-    """The processes of runs. A signal to stop is sent to them, so that they heal and check what they have."""
-
-    def __init__(self) -> None:
-        self._running: set[subprocess.Popen[bytes]] = set()
-        self.is_stopped = False
-
-    def stop(self, number: int = signal.SIGINT, _: object = None) -> None:
-        """Send the signal to all processes, and start no more."""
-        self.is_stopped = True
-        for child in tuple(self._running):
-            child.send_signal(number)
-
-    @contextlib.contextmanager
-    def stopping(self) -> Iterator[None]:
-        """Call `stop` on Ctrl-C, SIGTERM and SIGHUP inside the block. Under nohup, SIGHUP stays ignored."""
-        hangup = () if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else (signal.SIGHUP,)
-        before = {number: signal.signal(number, self.stop) for number in (signal.SIGINT, signal.SIGTERM, *hangup)}
-        try:
-            yield
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
-
-    def run(self, config: RunConfig, store: Path) -> Outcome | None:
-        """Do a run, and return its outcome; None if `stop` was called before. Any thread may call this.
+    def outcome(self, timeout_s: float) -> Outcome:
+        """Wait for the end of the run, and return its outcome.
 
         Raises:
-            UsageError: the run is not possible as configured.
+            TimeoutError: the run goes on.
         """
-        if self.is_stopped:
-            return None
-        argv = [*COMMAND, *config.words()[1:], "--store", str(store), "--json"]
-        start_s = time.monotonic()
-        with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as child:  # noqa: S603 (an argv list)
-            self._running.add(child)
-            if self.is_stopped:  # since the check above
-                child.send_signal(signal.SIGINT)
-            output, errors = child.communicate()
-            self._running.discard(child)
+        try:
+            output, errors = self.process.communicate(timeout=timeout_s)
+        except subprocess.TimeoutExpired:
+            raise TimeoutError from None
+        code = self.process.returncode
         try:
             summary = msgspec.json.decode(output, type=Summary)
         except msgspec.DecodeError:
-            last = (errors.decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
-            error = f"the run ended with code {child.returncode}: {last}"
-            summary = Summary(verdict="error", error=error, seed=config.seed)
-        if child.returncode == UsageError.exit_code:
-            raise UsageError(summary.error or "", f"it was in: {config.command()}")
-        return Outcome(config, summary, round(time.monotonic() - start_s, 1))
+            last = ((errors or b"").decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
+            return Outcome.of_error(self._config, f"the run ended with code {code}: {last}")
+        return Outcome(self._config, summary, is_refused=code == UsageError.exit_code)
+
+    def close(self) -> None:
+        """Kill the process if it still runs, and remove a store that nobody wants."""
+        with self._files, self.process:
+            self.process.kill()

@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import gc
-import multiprocessing
-import os
-import signal
-import tempfile
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
-from itertools import cycle
-from multiprocessing import resource_tracker
-from multiprocessing.connection import Connection
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from kingslayer.clusters.agent.processes import die_with
 from kingslayer.config import RunConfig
-from kingslayer.errors import ClusterError, ContractError, UsageError, describe
+from kingslayer.errors import ContractError, UsageError
+from kingslayer.harness.batch.local_workers import LocalWorkers, usual_jobs
+from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
 from kingslayer.harness.run.observer import Observer, Quiet, Result
@@ -90,54 +83,12 @@ def _worst(configs: Sequence[RunConfig], tell: Callable[[str], None]) -> tuple[R
 
 
 def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
-    """Do runs in virtual time, with one process on each processor. Yield their results in order, and store nothing.
+    """Do runs in virtual time, on all processors. Yield their results in order, and store nothing.
 
     Raises:
-        ClusterError: one of these processes has died.
+        KeyboardInterrupt: a signal came.
     """
-    jobs = min(len(os.sched_getaffinity(0)), len(configs))
-    context = multiprocessing.get_context("spawn")
-    with ExitStack() as stack:
-        pipes = []
-        for job in range(jobs):
-            ours, theirs = context.Pipe(duplex=False)
-            worker = context.Process(target=_work, args=(configs[job::jobs], theirs, os.getpid()))
-            with theirs, _ctrl_c_held():
-                worker.start()
-                stack.callback(worker.join)
-                stack.callback(worker.terminate)
-            pipes.append(stack.enter_context(ours))
-        for config, pipe in zip(configs, cycle(pipes)):
-            try:
-                yield pipe.recv()
-            except EOFError:
-                raise ClusterError("the process of a run has died", f"try it alone: {config.command()}") from None
-
-
-@contextmanager
-def _ctrl_c_held() -> Iterator[None]:
-    """Hold Ctrl-C back. A process that starts inside the block inherits that, so its imports print no traceback."""
-    resource_tracker.ensure_running()  # its start lets Ctrl-C through again
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
-def _work(configs: Sequence[RunConfig], results: Connection, parent_pid: int) -> None:
-    """Do runs for as long as somebody reads their results."""
-    gc.freeze()  # modules live as long as the process, so the collector need never visit them
-    os.setpgrp()  # Ctrl-C is for the parent
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with suppress(BrokenPipeError, KeyboardInterrupt):
-        die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
-        for config in configs:
-            with tempfile.TemporaryDirectory() as store:
-                try:
-                    summary = session.run(config, Path(store), Quiet(), has_report=False).summary
-                except Exception as error:  # the replay of this seed shows it in full
-                    summary = Summary(verdict="error", error=describe(error))
-            results.send(summary)
-    os._exit(0)  # now, or the parent's signal could interrupt Python's own end, which prints a traceback
+    with Pool(LocalWorkers(None, usual_jobs(configs[:1]))) as pool:
+        yield from (outcome.summary for outcome in pool.in_order(configs) if not pool.is_stopped)
+        if pool.is_stopped:
+            raise KeyboardInterrupt

@@ -33,7 +33,7 @@ def shrink(folder: Path, to: Path, kind: str, minutes: float, jobs: int) -> int:
     """Turn an invalid run into a small regression test.
 
     It repeats the run in FOLDER with fewer faults, seconds, nodes, clients and keys, for as long as the anomaly stays.
-    The exit code is 3 if the anomaly does not come again.
+    The exit code is 3 if the anomaly does not come again. After Ctrl-C it writes the test of the best case so far.
     """
     from kingslayer.harness.batch.shrink import run
 
@@ -43,7 +43,7 @@ def shrink(folder: Path, to: Path, kind: str, minutes: float, jobs: int) -> int:
         say("The anomaly is too rare for a test. That says nothing against the verdict of the stored run.")
         return 3
     say(f"test: {found.test}")
-    return 0
+    return 130 if found.is_stopped else 0
 
 
 @click.command("triage")

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import click
 
+from kingslayer.config import RunConfig
+from kingslayer.errors import UsageError
 from kingslayer.harness.cli import options, output
 
 
@@ -61,7 +64,27 @@ def test(node: tuple[str, ...], test_count: int, store: Path, as_json: bool, **f
     from kingslayer.harness.maelstrom.run import run
 
     chosen = Options.parse(flags | {"nodes": ",".join(node) or flags["nodes"]})
-    for seed in range(chosen.seed, chosen.seed + test_count):
-        if code := run(replace(chosen, seed=seed), store, output.Console(as_json=as_json)).summary.exit_code:
-            return code
-    return 0
+    if test_count == 1:
+        return run(chosen, store, output.Console(as_json=as_json)).summary.exit_code
+    configs = (replace(chosen, seed=seed).config() for seed in range(chosen.seed, chosen.seed + test_count))
+    return _until_one_fails(configs, store, as_json)
+
+
+def _until_one_fails(configs: Iterable[RunConfig], store: Path, as_json: bool) -> int:
+    """Do one run after the other and print its verdict. Return the exit code of the first that is not valid."""
+    from kingslayer.harness.batch.local_workers import LocalWorkers
+    from kingslayer.harness.batch.pool import Pool
+    from kingslayer.harness.run.store import RunFolder
+
+    with Pool(LocalWorkers(store, 1, shows_progress=True)) as pool:
+        for outcome in pool.as_completed(configs):
+            summary = outcome.summary
+            if as_json:
+                output.json_result(summary)
+            elif summary.store:
+                output.result(summary, RunFolder(Path(summary.store)).history(), command=outcome.config.command())
+            else:
+                output.lines([outcome.line()])
+            if summary.exit_code:
+                return UsageError.exit_code if outcome.is_refused else summary.exit_code
+        return 130 if pool.is_stopped else 0

@@ -86,7 +86,11 @@ def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
 @click.option("--seed", default=0, show_default=True, metavar="N", help="Seed of the first run in each row.")
 @options.of_run(without=("workload", "nemesis", "seed", "schedule"), time_limit=30.0)
 @click.option(
-    "--jobs", default=1, show_default=True, metavar="N", type=click.IntRange(1, 16), help="Number of runs at a time."
+    "--jobs",
+    show_default="1; for simulated runs, all processors",
+    metavar="N",
+    type=click.IntRange(1, 16),
+    help="Number of runs at a time.",
 )
 @click.option(
     "--scheduler", default="", metavar="ADDRESS", help="With a FILE: the workers of this dask scheduler do the runs."
@@ -150,8 +154,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     given = {each.opts[0] for each in context.command.params if context.get_parameter_source(each.name or "") is typed}
     if others := sorted(given - {"systems", "--jobs", "--scheduler", "--store", "--json"}):
         raise UsageError(f"{others[0]} cannot be used with a file", f"say it in {words[0]}")
-    jobs = flags["jobs"] if "--jobs" in given else None
-    results = run.run_night(Path(words[0]), store, lambda line: say(line, err=True), jobs, flags["scheduler"])
+    results = run.run_night(Path(words[0]), store, lambda line: say(line, err=True), flags["jobs"], flags["scheduler"])
     if as_json:
         say(msgspec.json.encode(results).decode())
     else:

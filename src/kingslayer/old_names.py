@@ -125,6 +125,7 @@ MODULES = {
     "kingslayer.excerpts": "kingslayer.long_values",
     "kingslayer.harness.aftermath": "kingslayer.harness.cluster.aftermath",
     "kingslayer.harness.answers": "kingslayer.harness.cluster.checked_facets",
+    "kingslayer.harness.batch.night.workers": "kingslayer.harness.batch.dask_workers",
     "kingslayer.harness.campaign": "kingslayer.harness.batch.campaign",
     "kingslayer.harness.children": "kingslayer.harness.batch.children",
     "kingslayer.harness.client_processes": "kingslayer.harness.cluster.client_processes",

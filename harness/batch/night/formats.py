@@ -8,8 +8,8 @@ from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.children import Outcome
 from kingslayer.harness.batch.night.results import Results, is_judged, keys_of
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.printable import visible
 from kingslayer.reports.grid import Entry, grids

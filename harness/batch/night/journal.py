@@ -14,8 +14,8 @@ import msgspec
 
 from kingslayer.errors import ClusterError, HistoryError, UsageError
 from kingslayer.format_version import decoded, stamped
-from kingslayer.harness.batch.children import Outcome
 from kingslayer.harness.batch.night.plan import Night
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 
 LATEST: Final = "latest-night"

@@ -18,7 +18,7 @@ from kingslayer import settings_files
 from kingslayer.config import OPTIONS, RunConfig, families
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.children import combination
+from kingslayer.harness.batch.outcome import combination
 from kingslayer.harness.cluster.configure import read_options
 from kingslayer.harness.cluster.registry import system_of
 from kingslayer.nemesis.schedule.language import SUFFIX

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import msgspec
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.children import Outcome
 from kingslayer.harness.batch.night.known import Known
+from kingslayer.harness.batch.outcome import Outcome
 
 
 class Finding(Known, frozen=True, kw_only=True):

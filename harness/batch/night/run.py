@@ -6,26 +6,22 @@ import os
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
-from itertools import islice
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.children import Children, Outcome, combination
+from kingslayer.harness.batch.dask_workers import DaskWorkers
+from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
 from kingslayer.harness.batch.night.known import Known, read_known
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings
-from kingslayer.harness.batch.night.workers import DaskWorkers, LocalWorkers, Workers
-
-POLL_S: Final = 0.1
+from kingslayer.harness.batch.outcome import combination
+from kingslayer.harness.batch.pool import Pool
 
 
 def run_night(
@@ -48,49 +44,38 @@ def run_night(
     series, known_file = series_of(night, path), path.parent / night.known
     known = read_known(known_file, tell)
     for one in series:
-        with suppress(*[ClusterError] if scheduler else []):  # only the workers need a backend
+        try:
             campaign.check([one.config])
+        except ClusterError:
+            if not scheduler:  # with one, only its workers need a backend
+                raise
     variants = {one.config.command(): one.variant for one in series}
-    children = Children()
-    workers = DaskWorkers(store, scheduler, tell) if scheduler else LocalWorkers(store, jobs or night.jobs, children)
+    has_hosts = any(one.config.hosts for one in series)  # a host serves one run at a time
+    workers = (
+        DaskWorkers(store, scheduler, tell)
+        if scheduler
+        else LocalWorkers(store, 1 if has_hosts else jobs or night.jobs)
+    )
     seed = secrets.randbelow(10**6) if night.seed is None else night.seed
-    with children.stopping(), closing(workers), open_journal(store, night, seed) as journal:
+    with Pool(workers) as pool, open_journal(store, night, seed) as journal:
         done = {each.config.command() for each in journal.outcomes}
         tell(f"resuming {journal.folder} after run {len(done)}" if done else f"beginning {journal.folder}")
         left = (config for config in in_order(series, journal.seed) if config.command() not in done)
         start_s, is_finished = time.monotonic() - journal.elapsed_s, False
         try:
-            for outcome in _outcomes(left, workers, children, start_s + 60 * (night.minutes or float("inf"))):
+            for outcome in pool.as_completed(left, start_s + 60 * (night.minutes or float("inf"))):
+                if pool.is_stopped and not outcome.summary.anomalies:
+                    continue  # it is repeated when the night resumes
                 variant = variants[replace(outcome.config, seed=0).command()]
                 journal.add(replace(outcome, variant=variant), time.monotonic() - start_s)
                 tell(f"{len(journal.outcomes)}  {journal.outcomes[-1].line()}")
-            is_finished = not children.is_stopped
+            is_finished = not pool.is_stopped
         finally:
             results = _results(journal, series, known, known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
         if is_finished:
             journal.finish()
     return results
-
-
-def _outcomes(configs: Iterator[RunConfig], workers: Workers, children: Children, end_s: float) -> Iterator[Outcome]:
-    """Keep the workers busy until `end_s`, and yield each outcome when it is there.
-
-    A run that is stopped counts only if it has found an anomaly. Otherwise it is repeated when the night resumes.
-    """
-    running: dict[Any, RunConfig] = {}
-    while workers.stop_at_signal or not children.is_stopped:
-        slots = workers.slots()
-        is_open = time.monotonic() < end_s and not children.is_stopped
-        for config in islice(configs, max(0, slots - len(running)) if is_open else 0):
-            running[workers.start(config)] = config
-        if not running and (slots or not is_open):
-            return
-        time.sleep(POLL_S)
-        for future in [each for each in running if each.done()]:
-            outcome = workers.outcome(running.pop(future), future)
-            if outcome is not None and (outcome.summary.anomalies or not children.is_stopped):
-                yield outcome
 
 
 def _results(

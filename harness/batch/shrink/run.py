@@ -6,7 +6,6 @@ import math
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -15,11 +14,13 @@ from msgspec.structs import replace
 
 from kingslayer.config import Schedule
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.harness.batch.children import Children
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.shrink import regression
 from kingslayer.harness.batch.shrink.cases import Case, fault_name
 from kingslayer.harness.batch.shrink.rates import Rate
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
+from kingslayer.harness.check import check
 from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.registry import is_simulated
 from kingslayer.harness.run.store import SCHEDULE, RunFolder
@@ -37,10 +38,17 @@ SEARCH_SHARE: Final = 0.7
 
 
 class Shrunk(NamedTuple):
-    """The result: sentences with the rates, and the file of the test; None if the anomaly did not come again."""
+    """The result of shrinking.
+
+    Attributes:
+        rates: sentences that say how often the anomaly appeared.
+        test: the file of the test; None if the anomaly did not come again.
+        is_stopped: a signal came, so the test is that of the best case so far.
+    """
 
     rates: Sequence[str]
     test: Path | None
+    is_stopped: bool = False
 
 
 class _Trials:
@@ -49,8 +57,8 @@ class _Trials:
     During the search, runs with fewer than `ok_min` successful operations are misses.
     """
 
-    def __init__(self, kind: str, jobs: int, ok_min: int) -> None:
-        self.children = Children()
+    def __init__(self, pool: Pool, kind: str, jobs: int, ok_min: int) -> None:
+        self._pool = pool
         self._kind, self._jobs, self._ok_min, self._numbers = kind, jobs, ok_min, count(1)
 
     def sample(self, case: Case) -> Rate | None:
@@ -70,15 +78,18 @@ class _Trials:
 
     def _run(self, case: Case, numbers: Sequence[int]) -> list[Summary]:
         """A real cluster keeps its seed. A simulated one would do the same again, so it gets others."""
-        with tempfile.TemporaryDirectory(prefix="kingslayer-") as store, ThreadPoolExecutor(self._jobs) as threads:
-            schedule = RunFolder(Path(store)).write_json(SCHEDULE, Schedule(case.steps))
+        with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
+            schedule = RunFolder(Path(place)).write_json(SCHEDULE, Schedule(case.steps))
             config = replace(case.config, schedule=str(schedule))
             session.check_run(config)
-            seeds = [config.seed + number if is_simulated(config) else config.seed for number in numbers]
-            outcomes = [*threads.map(lambda seed: self.children.run(replace(config, seed=seed), Path(store)), seeds)]
-        if self.children.is_stopped:
-            raise Interrupted("stopped before a test was written", "--minutes limits the time")
-        return [each.summary for each in outcomes if each is not None]
+            if is_simulated(config):
+                configs = [replace(config, seed=config.seed + number) for number in numbers]
+            else:
+                configs = [config] * len(numbers)
+            outcomes = [*self._pool.in_order(configs)]
+        if self._pool.is_stopped:
+            raise Interrupted("a signal came")
+        return [each.require_possible().summary for each in outcomes]
 
 
 def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minutes: float, jobs: int) -> Shrunk:
@@ -94,45 +105,62 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
 
     Raises:
         UsageError: it is no invalid run, or cannot be repeated here.
-        HarnessError: it cannot be read, no run can be judged, or a signal came.
+        HarnessError: it cannot be read, or no run can be judged.
     """
-    case, ok, kind, anomaly_s = _read(path, kind)
+    case, ok, kind, anomaly_s = _read(path, kind, tell)
     session.check_run(case.config)
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     tell(f"looking for the smallest run with the anomaly {kind!r}, for about {minutes:g} min")
-    trials = _Trials(kind, 1 if case.config.hosts else jobs, min(OK_MIN, ok // 2))
+    jobs = 1 if case.config.hosts else jobs
     end_s = time.monotonic() + 60 * minutes * SEARCH_SHARE
-    shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
-    with trials.children.stopping():
-        case = shrinker.shrink(anomaly_s)
-        tell("measuring the rate with new runs")
-        rate = trials.measure(case)
-        rates = [f"It appeared in {rate} runs with: {case}."]
-        if not rate.runs:
-            raise ClusterError(f"no run with {case} could be judged", "replay the stored run, or try fewer --jobs")
-        if not rate.hits:
-            return Shrunk(rates, None)
-        for step in case.steps if len(case.steps) <= CONTROLS_MAX else ():
-            rates.append(f"It appeared in {trials.measure(case.without([step]))} runs without the {fault_name(step)}.")
-    if not shrinker.is_minimal:
+    rate, rates, is_stopped = None, list[str](), False
+    with Pool(LocalWorkers(None, jobs)) as pool:
+        trials = _Trials(pool, kind, jobs, min(OK_MIN, ok // 2))
+        shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
+        try:
+            case = shrinker.shrink(anomaly_s)
+            tell("measuring the rate with new runs")
+            rate = trials.measure(case)
+            rates.append(f"It appeared in {rate} runs with: {case}.")
+            if not rate.runs:
+                raise ClusterError(f"no run with {case} could be judged", "replay the stored run, or try fewer --jobs")
+            if not rate.hits:
+                return Shrunk(rates, None)
+            for step in case.steps if len(case.steps) <= CONTROLS_MAX else ():
+                rates.append(
+                    f"It appeared in {trials.measure(case.without([step]))} runs without the {fault_name(step)}."
+                )
+        except Interrupted:
+            is_stopped = True
+    if rate is None:
+        rate = shrinker.rate
+        rates.append(f"The search was stopped. It had seen the anomaly in {rate} runs with: {shrinker.case}.")
+    elif not shrinker.is_minimal:
         rates.append("The time was over before all smaller runs were tried.")
+    return Shrunk(rates, _write(to, shrinker.case, kind, rate, rates), is_stopped)
+
+
+def _write(to: Path, case: Case, kind: str, rate: Rate, rates: Sequence[str]) -> Path:
+    """Write a test and its schedule, and return the path of the test."""
     repeats = max(rate.repeats, FINAL_RUNS) if is_simulated(case.config) else rate.repeats
     name = _free_name(to, regression.name_of(case.config, kind))
     RunFolder(to).write_json(f"{name}.json", Schedule(case.steps))
-    return Shrunk(rates, RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats)))
+    return RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats))
 
 
-def _read(path: Path, kind: str) -> tuple[Case, int, str, float]:
-    """Return a stored run, its number of successes, and the kind and second of its earliest such anomaly."""
-    folder = RunFolder(path)
-    record, summary = folder.record(), folder.summary()
-    if record is None or summary is None:
-        raise UsageError(f"{path} is no folder of a finished run", "give one like store/latest")
+def _read(path: Path, kind: str, warn: Callable[[str], None]) -> tuple[Case, int, str, float]:
+    """Return a stored run, its number of successes, and the kind and second of its earliest such anomaly.
+
+    The run is judged again, because the release that stored it may have had other names for its anomalies.
+    """
+    if (record := RunFolder(path).record()) is None:
+        raise UsageError(f"{path} is no folder of a run", "give one like store/latest")
     if record.config.replay:
         raise UsageError("only runs of `kingslayer run` can be shrunk", f"repeat this one: {record.config.replay}")
+    summary, history = check(path, "", None, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
-    events = folder.history().events
+    events = history.events
     found = [
         (max((events[at].time / 1e9 for at in each.witness if 0 <= at < len(events)), default=math.inf), each.kind)
         for each in summary.anomalies

@@ -24,6 +24,7 @@ class Shrinker:
 
     Attributes:
         case: the smallest one so far.
+        rate: how often it has shown the anomaly.
         is_minimal: there was time for all candidates.
     """
 
@@ -34,7 +35,7 @@ class Shrinker:
         has_time: Callable[[], bool],
         tell: Callable[[str], None],
     ) -> None:
-        self.case, self.is_minimal = case, True
+        self.case, self.rate, self.is_minimal = case, Rate(), True
         self._sample, self._has_time, self._tell = sample, has_time, tell
         self._wanted = WANTED_MIN
         self._tried = [case]
@@ -71,5 +72,6 @@ class Shrinker:
 
     def _take(self, case: Case, rate: Rate, word: str) -> None:
         """Go on from this case. The wanted rate never falls, or many small losses would add up."""
-        self.case, self._wanted = case, min(WANTED_MAX, max(self._wanted, rate.cautious))
+        self.case, self.rate = case, rate
+        self._wanted = min(WANTED_MAX, max(self._wanted, rate.cautious))
         self._tell(f"{word:<8} {rate!s:>8}  {case}")

@@ -73,7 +73,7 @@ def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
 def test_a_killed_search_leaves_nothing(tmp_path: Path) -> None:
     """Its worker ends in the middle of a long run, and removes its files."""
     (temporary := tmp_path / "tmp").mkdir()
-    argv = [KINGSLAYER, "run", "memory", "--nemesis", "none", "--rate", "1", "--time-limit", "1e7", "--seeds", "1"]
+    argv = [KINGSLAYER, "run", "memory", "--nemesis", "none", "--rate", "1", "--time-limit", "1e6", "--seeds", "1"]
     with subprocess.Popen(argv, env=os.environ | {"TMPDIR": str(temporary)}, stderr=subprocess.PIPE) as search:
         while search.poll() is None and not any(temporary.rglob("history.jsonl")):
             time.sleep(0.02)
@@ -102,11 +102,11 @@ def test_a_mistake_in_every_run_ends_a_search_soon(tmp_path: Path) -> None:
 def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, said: str, tmp_path: Path) -> None:
     """This system has stale reads only in the processes that search."""
     (tmp_path / "moody.py").write_text(
-        "from multiprocessing import parent_process\n"
+        "import sys\n"
         "from kingslayer.clusters.systems.memory import Memory\n"
         "class Moody(Memory):\n"
         "  def __init__(self, version='', options=None):\n"
-        f"    super().__init__('', {{'bug': 'stale-reads'}} if parent_process() else {repeated})"
+        f"    super().__init__('', {{'bug': 'stale-reads'}} if '--seeds' not in sys.argv else {repeated})"
     )
     words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)

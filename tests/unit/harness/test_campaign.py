@@ -16,7 +16,7 @@ from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.campaign import Row
-from kingslayer.harness.batch.children import Outcome
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.verdict import Anomaly, OpCounts, Summary
 
 COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")
@@ -106,8 +106,10 @@ def test_a_wrong_option_ends_the_campaign(tmp_path: Path) -> None:
 
 def test_ctrl_c_ends_the_campaign_with_what_there_is(tmp_path: Path) -> None:
     """The run that goes on is stopped, checked and stored; its row is shown; the exit code is 130."""
-    argv = [*COMMAND, "memory", "--workload", "register", "--nemesis", "none", "--seeds", "3", "--time-limit", "60"]
-    with subprocess.Popen([*argv, "--store", str(tmp_path)], stdout=subprocess.PIPE, text=True) as child:
+    argv = [*COMMAND, "memory", "--workload", "register", "--nemesis", "none", "--seeds", "3", "--jobs", "1"]
+    with subprocess.Popen(
+        [*argv, "--time-limit", "600", "--store", str(tmp_path)], stdout=subprocess.PIPE, text=True
+    ) as child:
         while not list(tmp_path.glob("memory-*/*/history.jsonl")):  # and not in a link that is in the making
             assert child.poll() is None
             time.sleep(0.01)

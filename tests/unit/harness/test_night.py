@@ -12,11 +12,12 @@ from click.testing import CliRunner
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.cli.main import cli
 from kingslayer.verdict import Anomaly, Summary
 from tests.source import ROOT
@@ -29,7 +30,6 @@ LATEST = Path("store/latest-night")
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An empty working folder."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(run, "POLL_S", 0.002)
 
 
 def night(text: str) -> Results:
@@ -42,18 +42,18 @@ def answer(monkeypatch: pytest.MonkeyPatch, *results: str) -> list[int]:
     """Let runs end as "valid", "error" or a kind of anomaly; "!" adds Ctrl-C. Return the list of their seeds."""
     seeds: list[int] = []
 
-    def one(children: Children, config: RunConfig, _: Path) -> Outcome:
+    def one(workers: LocalWorkers, config: RunConfig) -> Outcome:
         result = results[len(seeds) % len(results)]
         seeds.append(config.seed)
         if result.endswith("!"):
-            children.stop()
+            workers.stop()
         result = result.rstrip("!")
         if result in ("valid", "error"):
             return Outcome(config, Summary(verdict="valid" if result == "valid" else "error"))
         anomaly = Anomaly(checker="", kind=result, summary="<script>\x00")
         return Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,)))
 
-    monkeypatch.setattr(Children, "run", one)
+    monkeypatch.setattr(LocalWorkers, "run", one)
     return seeds
 
 

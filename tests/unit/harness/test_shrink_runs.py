@@ -12,7 +12,9 @@ import pytest
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
-from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.shrink import cases
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.rates import Rate, decide
@@ -93,8 +95,9 @@ def test_a_run_with_few_successes_is_a_miss(ok: int, hits: int, monkeypatch: pyt
     """A fixed system could not pass such a run: it would have too little evidence."""
     anomaly = Anomaly(checker="", kind="early grant", summary="")
     summary = Summary(verdict="invalid", anomalies=(anomaly,), ops=OpCounts(ok=ok))
-    monkeypatch.setattr(Children, "run", lambda *_: Outcome(CONFIG, summary))
-    assert _Trials("early grant", 1, 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
+    monkeypatch.setattr(LocalWorkers, "run", lambda *_: Outcome(CONFIG, summary))
+    with Pool(LocalWorkers(None, 1)) as pool:
+        assert _Trials(pool, "early grant", 1, 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
 
 
 def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +105,7 @@ def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: p
     options = {"bug": "stale-reads"}
     config = RunConfig(system="memory", nodes=3, time_limit_s=0.5, options=options)
     stored = session.run(config, tmp_path / "store", Silent(), has_report=False)
-    monkeypatch.setattr(Children, "run", lambda *_: Outcome(config, stored.summary))
+    monkeypatch.setattr(LocalWorkers, "run", lambda *_: Outcome(config, stored.summary))
     with pytest.raises(UsageError, match=r"choose one of .*stale read"):
         shrink(stored.folder.path, tmp_path, print, kind="other", minutes=0, jobs=1)
     first, second = (shrink(stored.folder.path, tmp_path, print, kind="", minutes=0, jobs=1).test for _ in "12")
@@ -113,3 +116,22 @@ def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: p
     second.write_text(first.read_text().replace('"bug": "stale-reads"', ""))
     done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
     assert "1 failed, 1 passed" in done.stdout, done.stdout
+
+
+def test_ctrl_c_keeps_the_best_case_so_far(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The signal comes when the search first tries fewer nodes. The stored name of the anomaly is not trusted."""
+    config = RunConfig(system="memory", nodes=3, time_limit_s=4, rate=50, options={"bug": "stale-reads"})
+    stored = session.run(config, tmp_path / "store", has_report=False)
+    verdict = stored.folder.path / "verdict.json"
+    verdict.write_text(verdict.read_text().replace("stale read", "an old name"))
+
+    def run(workers: LocalWorkers, tried: RunConfig) -> Outcome:
+        if tried.nodes < config.nodes:
+            workers.stop()
+        return Outcome(tried, stored.summary)
+
+    monkeypatch.setattr(LocalWorkers, "run", run)
+    found = shrink(stored.folder.path, tmp_path, print, kind="stale read", minutes=1, jobs=1)
+    assert found.is_stopped
+    assert "The search was stopped" in found.test.read_text()
+    assert "nodes=3,\n        time_limit=2.0," in found.test.read_text()

@@ -1,93 +1,43 @@
-"""Where the runs of a night are done: on this machine, or on the workers of a dask scheduler."""
+"""Does the runs of a pool on the workers of a dask scheduler."""
 
 from __future__ import annotations
 
 import logging
+import signal
 import tempfile
 import time
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import CancelledError, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from concurrent.futures import CancelledError
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, UsageError, describe
-from kingslayer.harness.batch.children import Children, Outcome
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis.schedule.language import SUFFIX
-from kingslayer.verdict import Summary
 
 CONNECT_S: Final = 10.0
+POLL_S: Final = 0.1
 NO_WORKER_S: Final = 300.0
 """How long a night waits while the scheduler has no worker."""
 _RESUME: Final = "the runs so far are stored; the same command resumes the night"
 
 
-class Workers(Protocol):
-    """They do whole runs. Each method raises ClusterError if they cannot be reached.
-
-    Attributes:
-        stop_at_signal: their runs end within seconds after Ctrl-C, so the night can wait for them.
-    """
-
-    stop_at_signal: bool
-
-    def slots(self) -> int:
-        """Return how many runs they can do at a time now."""
-
-    def start(self, config: RunConfig) -> Any:
-        """Start a run, and return a future with the method `done`."""
-
-    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
-        """Return the outcome of a run that is done, whose files are in the store then; None if it never began."""
-
-    def close(self) -> None:
-        """Give up the runs that are not done."""
-
-
-class LocalWorkers:
-    """Implements Workers with `jobs` processes on this machine."""
-
-    stop_at_signal = True
-
-    def __init__(self, store: Path, jobs: int, children: Children) -> None:
-        self._store, self._jobs, self._children = store, jobs, children
-        self._threads = ThreadPoolExecutor(jobs)
-
-    def slots(self) -> int:
-        return self._jobs
-
-    def start(self, config: RunConfig) -> Any:
-        return self._threads.submit(self._children.run, config, self._store)
-
-    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
-        try:
-            found: Outcome | None = future.result()
-        except UsageError as error:  # such as a missing client library; the other rows go on
-            return Outcome(config, Summary(verdict="error", error=error.message))
-        return found
-
-    def close(self) -> None:
-        if not self._children.is_stopped:  # a second signal would keep them from healing
-            self._children.stop()
-        self._threads.shutdown()
-
-
 class DaskWorkers:
-    """Implements Workers. Each thread of a worker does one run at a time. Others repeat the runs of one that dies.
+    """Implements pool.Workers. Each thread of a worker does one run at a time. Others repeat those of a dead worker.
 
     Raises:
         UsageError: dask is not installed, or the address is malformed.
         ClusterError: the scheduler does not answer.
     """
-
-    stop_at_signal = False
 
     def __init__(self, store: Path, address: str, tell: Callable[[str], None]) -> None:
         try:
@@ -98,6 +48,7 @@ class DaskWorkers:
         for name in ("distributed", "distributed.client"):
             logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
         self._store, self._address, self._tell = store, address, tell
+        self.is_stopped = False
         self._slots, self._worked_s = -1, time.monotonic()
         try:
             get_address_host_port(address)
@@ -126,18 +77,24 @@ class DaskWorkers:
             raise ClusterError(f"the scheduler has had no worker for {NO_WORKER_S:g} s", _RESUME)
         return self._slots
 
-    def start(self, config: RunConfig) -> Any:
+    def run(self, config: RunConfig) -> Outcome | None:
+        """Do a run on a worker, and put its files into the store. After `stop`, nobody waits for the run."""
         faults = b"".join(Path(name).read_bytes() for name in config.nemesis if name.endswith(SUFFIX))
         with self._asking():
-            return self._client.submit(_run_and_pack, msgspec.json.encode(config), faults, pure=False)
-
-    def outcome(self, config: RunConfig, future: Any) -> Outcome | None:
-        with self._asking():
+            future = self._client.submit(_run_and_pack, msgspec.json.encode(config), faults, pure=False)
+            while not future.done():
+                if self.is_stopped:
+                    return None
+                time.sleep(POLL_S)
             if (error := future.exception()) is not None:
-                return Outcome(config, Summary(verdict="error", error=f"its worker failed: {describe(error)}"))
+                return Outcome.of_error(config, f"its worker failed: {describe(error)}")
             encoded, packed = future.result(timeout=NO_WORKER_S)
         outcome = replace(msgspec.json.decode(encoded, type=Outcome), config=config)
         return _unpack(outcome, packed, self._store) if packed else outcome
+
+    def stop(self, number: int = signal.SIGINT) -> None:
+        """Give up the runs that are not done. Their workers end them by themselves."""
+        self.is_stopped = True
 
     def close(self) -> None:
         with suppress(Exception):
@@ -155,7 +112,8 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
     with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
         if faults:
             config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
-        outcome = Children().run(config, Path(place))
+        with closing(LocalWorkers(Path(place), 1)) as workers:
+            outcome = workers.run(config)
         folder = Path(place, "latest").resolve()
         found = [path for path in folder.rglob("*") if path.is_file()]
         packed = {str(path.relative_to(folder)): zlib.compress(path.read_bytes(), 1) for path in found}

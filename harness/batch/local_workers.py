@@ -1,0 +1,106 @@
+"""Does the runs of a pool on this machine: simulated ones in warm processes, any other in a child of its own."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch.children import Child
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.warm import Warm
+from kingslayer.harness.cluster.registry import is_simulated
+
+OUTER_S: Final = 900.0
+OUTER_FACTOR: Final = 10
+"""A run may take OUTER_S, for downloads, the boot and the check, and so many times its time limit."""
+GRACE_S: Final = 60.0
+"""How long a run that is over this limit may take to heal and to check what it has. Then it is killed."""
+_LONGEST_WAIT_S: Final = 2e6  # poll(2) takes milliseconds in 32 bits
+
+
+def usual_jobs(configs: Iterable[RunConfig]) -> int:
+    """Return how many of these runs to do at a time: simulated ones use all processors, real ones must not compete."""
+    return len(os.sched_getaffinity(0)) if all(map(is_simulated, configs)) else 1
+
+
+class LocalWorkers:
+    """Implements pool.Workers.
+
+    Args:
+        store: keeps the runs; None keeps nothing.
+        jobs: number of runs at a time.
+        shows_progress: children write their progress to stderr.
+    """
+
+    def __init__(self, store: Path | None, jobs: int, *, shows_progress: bool = False) -> None:
+        self.is_stopped = False
+        self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
+        self._busy: set[subprocess.Popen[bytes]] = set()
+        self._idle: list[Warm] = []
+
+    def slots(self) -> int:
+        """Return the number of jobs."""
+        return self._jobs
+
+    def run(self, config: RunConfig) -> Outcome | None:
+        """Do a run within its outer time limit."""
+        if self.is_stopped:
+            return None
+        if not is_simulated(config):
+            with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
+                return self._await(config, child)
+        try:
+            warm = self._idle.pop()
+        except IndexError:
+            warm = Warm()
+        warm.start(config, self._store)
+        outcome = self._await(config, warm)
+        if outcome.summary.verdict == "error":  # the user's code may have left threads or tasks in the process
+            warm.close()
+        else:
+            self._idle.append(warm)
+        return outcome
+
+    def _await(self, config: RunConfig, runner: Child | Warm) -> Outcome:
+        start_s, limit_s = time.monotonic(), min(OUTER_S + OUTER_FACTOR * config.time_limit_s, _LONGEST_WAIT_S)
+        self._busy.add(runner.process)
+        try:
+            if self.is_stopped:  # since the check in `run`
+                runner.process.send_signal(signal.SIGINT)
+            outcome = runner.outcome(limit_s)
+        except TimeoutError:
+            outcome = _ended(config, runner, f"the run did not end within {limit_s:g} s")
+        finally:
+            self._busy.discard(runner.process)
+        return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
+
+    def stop(self, number: int = signal.SIGINT) -> None:
+        """Send the signal to all runs, so that they heal and check what they have."""
+        self.is_stopped = True
+        for process in tuple(self._busy):
+            process.send_signal(number)
+
+    def close(self) -> None:
+        """End the warm processes."""
+        while self._idle:
+            self._idle.pop().close()
+
+
+def _ended(config: RunConfig, runner: Child | Warm, why: str) -> Outcome:
+    """End a run that is over its limit. It is an error, unless it has found an anomaly."""
+    runner.process.send_signal(signal.SIGINT)
+    with suppress(TimeoutError):
+        outcome = runner.outcome(GRACE_S)
+        if outcome.summary.anomalies:
+            return outcome
+        return Outcome(config, replace(outcome.summary, verdict="error", error=why, proved=(), interrupted=False))
+    return Outcome.of_error(config, why)

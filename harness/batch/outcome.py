@@ -1,0 +1,56 @@
+"""How one of many runs ended."""
+
+from __future__ import annotations
+
+import msgspec
+
+from kingslayer.config import RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.verdict import Summary
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """One run: its configuration, its result, and how many seconds it took.
+
+    Attributes:
+        variant: tells rows apart that differ only in other settings than system, workload and faults.
+        is_refused: the run is not possible as configured. The error of the summary says why.
+    """
+
+    config: RunConfig
+    summary: Summary
+    seconds: float = 0.0
+    variant: str = ""
+    is_refused: bool = False
+
+    @classmethod
+    def of_error(cls, config: RunConfig, error: str) -> Outcome:
+        """Return the outcome of a run that gave no summary."""
+        return cls(config, Summary(verdict="error", error=error, seed=config.seed))
+
+    def require_possible(self) -> Outcome:
+        """Return this outcome.
+
+        Raises:
+            UsageError: the run was refused.
+        """
+        if self.is_refused:
+            raise UsageError(self.summary.error or "", f"it was in: {self.config.command()}")
+        return self
+
+    @property
+    def combination(self) -> tuple[str, str, str]:
+        """See `combination`."""
+        return combination(self.config, self.variant)
+
+    def line(self) -> str:
+        """Return one line that says how the run ended."""
+        summary = self.summary
+        what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
+        why = summary.anomalies[0].summary if summary.anomalies else summary.error
+        return f"{what}: {why}" if why else what
+
+
+def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
+    """Return the system with its version, the workload with its variant, and the families of faults."""
+    return config.system_and_version(), f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"

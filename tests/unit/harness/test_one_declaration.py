@@ -1,0 +1,83 @@
+"""Each option of a run is declared once, and every way to start a run has it."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+
+import click
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.config import OPTIONS, RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.harness.batch.night.plan import Night, series_of
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.regression import source
+from kingslayer.harness.cli import run
+from kingslayer.harness.cluster.configure import read_options
+
+VALUES = {"nodes": 3, "time_limit": 7.5, "concurrency": 6, "rate": 40.0, "op_timeout": 8.0, "client_processes": 2}
+VALUES |= {"backend": "simulated", "facets": {"lock": "team"}, "options": {"bug": "lock-double-grant"}}
+CONFIG = RunConfig(
+    system="memory", version="1", workload="lock", interval_s=3, **{OPTIONS[key].field: VALUES[key] for key in VALUES}
+)
+
+
+@pytest.mark.parametrize(("command", "lacks"), [(run.run, set()), (run.campaign, {"--schedule"})])
+def test_commands_have_every_flag(command: click.Command, lacks: set[str]) -> None:
+    """A campaign plans the faults of each row, so it takes no schedule."""
+    flags = {flag for each in command.params for flag in each.opts}
+    assert {option.flag for option in OPTIONS.values()} - flags == lacks
+
+
+def test_a_night_means_what_the_flags_mean() -> None:
+    """It also has the default interval of the workload."""
+    table = {"systems": ["memory"], "workloads": ["lock"], "faults": ["none"], **VALUES}
+    (series,) = series_of(Night(runs=(table,)), Path("night.toml"))
+    assert series.config == CONFIG
+
+
+def test_a_shrunk_test_loses_no_option() -> None:
+    """Each is a keyword of its call."""
+    tree = ast.parse(source("test_it", Case(CONFIG, ()), "double grant", [], 1))
+    (call,) = (node for node in ast.walk(tree) if isinstance(node, ast.Call) and node.keywords)
+    given = {each.arg: ast.literal_eval(each.value) for each in call.keywords if each.arg != "schedule"}
+    assert given == VALUES | {"system": "memory:1", "seed": 0, "seeds": 1}
+
+
+def test_the_options_of_the_machines_go_to_pytest() -> None:
+    """A test on a real cluster cannot choose them."""
+    text = source("test_it", Case(replace(CONFIG, backend="ssh", hosts="a,b,c"), ()), "double grant", [], 1)
+    assert "--cluster=3 --cluster-backend=ssh --cluster-hosts=a,b,c --cluster-nemesis=none" in text
+    assert "nodes=" not in text
+
+
+def test_pytest_injects_as_many_faults_as_the_command(run_workload, tmp_path: Path, request, monkeypatch) -> None:
+    """Where leases expire, a fault comes every 3 s."""
+    monkeypatch.setattr(request.config.option, "cluster_store", str(tmp_path))
+    result = run_workload("lock", system="memory", backend="memory", nemesis="kill", time_limit=30, rate=5, seed=1)
+    assert (result.record.config.interval_s, len(result.summary.faults)) == (3, 9)
+
+
+@pytest.mark.parametrize(
+    ("given", "told"),
+    [
+        ({"rat": 1}, "no option 'rat'"),
+        ({"nodes": 2.5}, "nodes=2.5 is not a whole number"),
+        ({"nodes": True}, "nodes=True is not a whole number"),
+        ({"backend": 3}, "backend=3 is not a text"),
+        ({"options": 3}, "options=3 is not NAME=VALUE"),
+        ({"rate": -1}, "rate=-1 is too small"),
+        ({"concurrency": 10**6}, "is too large"),
+    ],
+)
+def test_a_wrong_value_is_refused(given: dict[str, object], told: str) -> None:
+    """The message names the option."""
+    with pytest.raises(UsageError, match=told):
+        read_options(given)
+
+
+def test_a_list_of_faults_may_have_spaces() -> None:
+    """There is one parser for such lists."""
+    assert read_options({"nemesis": "partition, kill,none"}) == {"nemesis": ("partition", "kill")}

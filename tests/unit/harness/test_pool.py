@@ -1,0 +1,100 @@
+"""The pool of runs: order, warm processes, the outer time limit, and runs that die."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch import local_workers
+from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
+from kingslayer.verdict import Summary
+from tests.source import ROOT
+
+SYSTEM = """
+import os, signal, time
+from kingslayer.clusters.systems.memory import Memory
+
+class Odd(Memory):
+    def __init__(self, version="", options=None):
+        super().__init__()
+        self.seed = options["seed"]
+
+    async def boot(self, nodes):
+        with open("pids", "a") as file:
+            print(os.getpid(), file=file)
+        if self.seed == 13:
+            os._exit(9)
+        if self.seed == 14:
+            signal.signal(signal.SIGINT, signal.SIG_IGN)
+            os.kill(os.getpid(), signal.SIGSTOP)
+        await super().boot(nodes)
+"""
+
+
+@pytest.fixture(autouse=True)
+def odd_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A simulated system whose process dies at seed 13, and hangs at seed 14."""
+    (tmp_path / "odd_system.py").write_text(SYSTEM)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+
+
+def outcomes(*seeds: int) -> list[Outcome]:
+    """Do short runs of that system, one at a time."""
+    configs = [RunConfig(system="odd_system:Odd", nodes=3, time_limit_s=1, rate=50, seed=seed) for seed in seeds]
+    with Pool(LocalWorkers(None, 1)) as pool:
+        return [*pool.in_order(configs)]
+
+
+def test_outcomes_come_in_order_although_the_runs_end_in_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first run ends only after the third has begun."""
+    third = threading.Event()
+
+    def run(_: LocalWorkers, config: RunConfig) -> Outcome:
+        if config.seed == 2:
+            third.set()
+        assert config.seed or third.wait(60)
+        return Outcome(config, Summary(verdict="valid"))
+
+    monkeypatch.setattr(LocalWorkers, "run", run)
+    with Pool(LocalWorkers(None, 2)) as pool:
+        found = pool.in_order([RunConfig(system="memory", seed=seed) for seed in range(3)])
+        assert [each.config.seed for each in found] == [0, 1, 2]
+
+
+def test_simulated_runs_share_a_process_until_it_dies() -> None:
+    """Its death is the error of one run, and the next run gets a new process."""
+    found = outcomes(1, 13, 2)
+    assert [each.summary.verdict for each in found] == ["valid", "error", "valid"]
+    assert found[1].summary.error == "the process of the run ended with code 9"
+    first, second, third = Path("pids").read_text().split()
+    assert first == second != third
+
+
+def test_a_run_that_hangs_is_killed_at_the_outer_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is an error, and its process is gone."""
+    for name, value in (("OUTER_S", 1), ("OUTER_FACTOR", 1), ("GRACE_S", 0.1)):
+        monkeypatch.setattr(local_workers, name, value)
+    (found,) = outcomes(14)
+    assert (found.summary.verdict, found.summary.error) == ("error", "the run did not end within 2 s")
+    assert not any(Path("/proc", pid).exists() for path in Path().glob("pids") for pid in path.read_text().split())
+
+
+@pytest.mark.slow
+def test_maelstrom_tries_one_seed_after_the_other() -> None:
+    """--test-count prints a verdict for each seed, and the program still gets its own arguments."""
+    words = "maelstrom test -w echo --node-count 1 --time-limit 0.5 --rate 50 --seed 5 --test-count 2 --json --bin"
+    argv = [*COMMAND, *words.split(), sys.executable, "--", str(ROOT / "examples/maelstrom_node.py"), "echo"]
+    done = subprocess.run(argv, capture_output=True, text=True)
+    found = [json.loads(line) for line in done.stdout.splitlines()]
+    assert [(each["verdict"], each["seed"]) for each in found] == [("valid", 5), ("valid", 6)], done.stderr
+    assert done.returncode == 0
