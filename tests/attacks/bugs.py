@@ -2,15 +2,14 @@
 
     python -m tests.attacks.bugs [BUG …]
 
-It searches five times for each bug. A search does a few runs, until one is invalid. Each row gets into the page
-as soon as it is known, so the command can be interrupted: it measures the bugs that the page lacks. With names, it
+It searches five times for each bug. A search does a few runs, until one is invalid. Each result is stored
+as soon as it is known, so the command can be interrupted: it measures the bugs that have none. With names, it
 measures those again. All bugs take some four hours on two cores, and those of the system `memory` a few minutes.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import sys
 import tempfile
@@ -19,9 +18,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from kingslayer.clusters.systems.memory import Memory
 from kingslayer.clusters.systems.memory.bugs.election import ELECTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.keyspace import KEYSPACE_BUGS
 from kingslayer.clusters.systems.memory.bugs.leases import LEASE_BUGS
@@ -32,11 +30,9 @@ from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
-from kingslayer.coordinator.bugs import BUGS as COORDINATOR_BUGS
 from kingslayer.errors import ContractError
 from kingslayer.harness.cli import run as cli
 from kingslayer.harness.cluster import session
-from kingslayer.reports.words import amount
 from tests.unit.harness import virtual_runs
 from tests.unit.harness.silent import Silent
 
@@ -44,20 +40,19 @@ SEARCHES: Final = 5
 JOBS: Final = 2
 PAGE: Final = Path(__file__).parents[2] / "docs" / "bugs.md"
 
-HEAD: Final = """# How soon kingslayer finds each bug
+MEASURED: Final = Path(__file__).with_suffix(".jsonl")
+"""One line for each bug of each target: how many searches found it, their median time, and the anomalies."""
 
-The systems `coordinator` and `memory` have bugs that can be switched on, one at a time. These tables say which of the
-general workloads and faults find each of them. No check was made for a single bug.
+HEAD: Final = """# Deliberate bugs
 
-    python -m tests.attacks.bugs
+The systems `coordinator` and `memory` have bugs that `--option bug=NAME` switches on, one at a time.
+`kingslayer systems memory` and `kingslayer systems coordinator` say what each does. These tables give the general
+workload and faults that find it. No check was written for a single bug.
 
-writes this page. For each bug it searches five times. A search does runs with different seeds, until one is invalid or
-four were valid. The tables give the median time of these runs, and the most frequent anomalies. A bug without a row was
-not measured yet.
+`make bugs` writes this page. It searches five times for each bug, with new seeds until a run is invalid. A bug without
+a count was found by all five searches. `tests/attacks/bugs.jsonl` has the times and the anomalies.
 """
-COLUMNS: Final = """| bug | what goes wrong | workload | faults and options | found | time | anomalies |
-|---|---|---|---|---|---|---|
-"""
+COLUMNS: Final = "| `--workload` | `--nemesis`, and more options | bugs |\n|---|---|---|\n"
 
 
 class Target(NamedTuple):
@@ -67,7 +62,6 @@ class Target(NamedTuple):
         words: the arguments of `kingslayer run` for all bugs.
         run_s: how long each run lasts.
         about: what the page says before the table.
-        summaries: what goes wrong, by bug.
         plans: by bug, the workload and the faults that find it, with further options.
         runs: how many a search does at most.
     """
@@ -75,7 +69,6 @@ class Target(NamedTuple):
     words: str
     run_s: int
     about: str
-    summaries: Mapping[str, str]
     plans: Mapping[str, tuple[str, str]]
     runs: int = 4
 
@@ -83,13 +76,9 @@ class Target(NamedTuple):
 COORDINATOR: Final = Target(
     "coordinator --backend netns --nodes 3 --interval 2",
     30,
-    """The [coordinator](coordinator.md) runs on three nodes in network namespaces. Few nodes and frequent faults bring
-more changes of the leader. For four bugs, a file says in which order the same faults come.
-
-`learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back` cannot be found like this.
-They need a change of the voters during another fault, and kingslayer keeps these apart. `tests/simulation/` shows all
-of them.""",
-    {name: bug.summary for name, bug in COORDINATOR_BUGS.items()},
+    """Whole runs do not find nine bugs of the [coordinator](coordinator.md). Five have "0 of 5" here. The others,
+`learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back`, need a change of the voters
+during another fault, and kingslayer keeps those apart. `tests/simulation/` shows all nine.""",
     {
         "vote-not-kept": ("register", "power,kill"),
         "vote-forgotten": ("register", "partition,pause"),
@@ -122,11 +111,9 @@ of them.""",
 )
 
 SIMULATED: Final = Target(
-    "coordinator --backend memory --nodes 3 --interval 2 --rate 100",
+    "coordinator --backend simulated --nodes 3 --interval 2 --rate 100",
     15,
-    """The same three nodes [in virtual time](how-to-simulate.md). These are the bugs that the simulation of Raft
-alone does not find: it has no clients and no services. A search tries up to 30 seeds, for 15 virtual seconds each.""",
-    COORDINATOR.summaries,
+    """These bugs need clients and services, so the simulation of Raft alone does not find them.""",
     {
         "commit-of-old-term": ("register", "partition,kill"),
         "answer-by-index": ("register", "partition"),
@@ -163,9 +150,7 @@ _MEMORY_PLANS: Final[Mapping[tuple[str, str], Iterable[str]]] = {
 MEMORY: Final = Target(
     "memory --nodes 5 --interval 2",
     10,
-    """The system `memory` is a small coordination service without servers. Its five nodes are objects in one process.
-They cannot leave or join, so the workload `membership` only tests the list. Time in these runs is virtual.""",
-    Memory.bugs,
+    """The nodes of `memory` are objects in one process. They cannot leave, so `membership` tests only the list.""",
     {bug: plan for plan, bugs in _MEMORY_PLANS.items() for bug in sorted(bugs)},
 )
 TARGETS: Final = {"coordinator": COORDINATOR, "simulated": SIMULATED, "memory": MEMORY}
@@ -221,46 +206,48 @@ def run_simulated(words: Sequence[str], folder: str) -> Sequence[str]:
     return sorted({anomaly.kind for anomaly in summary.anomalies})
 
 
-def row(name: str, bug: str) -> str:
-    """Search for a bug of a system, and return its row of the table."""
+def measure(name: str, bug: str) -> dict[str, Any]:
+    """Search for a bug of a system, and return its line of MEASURED."""
     with ProcessPoolExecutor(JOBS) as pool:
         searches = list(pool.map(partial(search, name, bug), range(0, 100 * SEARCHES, 100)))
-    target = TARGETS[name]
-    times = [one.seconds for one in searches if one.seconds is not None]
-    median = f"over {target.runs * target.run_s} s"
-    if 2 * len(times) > SEARCHES:
-        seconds = sorted(times)[SEARCHES // 2]  # searches that found nothing are the longest
-        median = f"{amount(seconds // target.run_s, 'seed')}, {seconds} s" if target is SIMULATED else f"{seconds} s"
-    kinds = Counter(kind for one in searches for kind in one.anomalies)
-    workload, faults = target.plans[bug]
-    named = ", ".join(kind for kind, _ in kinds.most_common(3)) or "none"
-    summary = target.summaries[bug]
-    return f"| `{bug}` | {summary} | {workload} | {faults} | {len(times)} of {SEARCHES} | {median} | {named} |"
+    times = sorted(one.seconds for one in searches if one.seconds is not None)
+    median_s = times[SEARCHES // 2] if 2 * len(times) > SEARCHES else None  # searches in vain are the longest
+    kinds = [kind for kind, _ in Counter(kind for one in searches for kind in one.anomalies).most_common(3)]
+    return {"target": name, "bug": bug, "found": len(times), "median_s": median_s, "anomalies": kinds}
 
 
-def page(rows: Mapping[tuple[str, str], str]) -> str:
-    """Return the page with these rows, by target and bug."""
-    parts = [HEAD]
+def measured() -> dict[tuple[str, str], dict[str, Any]]:
+    """Return the lines of MEASURED, by target and bug."""
+    return {(line["target"], line["bug"]): line for line in map(json.loads, MEASURED.read_text().splitlines())}
+
+
+def page() -> str:
+    """Return the page. Bugs that the same run finds share a row."""
+    parts, lines = [HEAD], measured()
     for name, target in TARGETS.items():
-        table = "".join(f"{rows[name, bug]}\n" for bug in target.plans if (name, bug) in rows)
-        parts.append(f"## {name}\n\n{target.about}\n\n{COLUMNS}{table}")
+        rows: dict[tuple[str, str], list[str]] = {}
+        for bug, plan in target.plans.items():
+            found = lines[name, bug]["found"] if (name, bug) in lines else "not measured"
+            count = "" if found == SEARCHES else f" ({found} of {SEARCHES})" if (name, bug) in lines else f" ({found})"
+            rows.setdefault(plan, []).append(f"`{bug}`{count}")
+        table = "".join(f"| {workload} | {faults} | {', '.join(bugs)} |\n" for (workload, faults), bugs in rows.items())
+        command = (
+            f"A search has up to {target.runs} runs of `kingslayer run {target.words} --time-limit {target.run_s}`."
+        )
+        parts.append(f"## {name}\n\n{command}\n{target.about}\n\n{COLUMNS}{table}")
     return "\n".join(parts)
 
 
 def main(bugs: Sequence[str]) -> None:
-    """Measure these bugs, or without names those that the page lacks."""
-    text = PAGE.read_text() if PAGE.exists() else ""
-    rows = {
-        (part.split()[0], found[1]): found[0]
-        for part in text.split("\n## ")
-        for found in re.finditer(r"^\| `(.+?)` .*", part, re.MULTILINE)
-    }
+    """Measure these bugs, or without names those that have no result."""
+    lines = measured()
     for name, target in TARGETS.items():
         for bug in target.plans:
-            if bug in bugs or (not bugs and (name, bug) not in rows):
-                rows[name, bug] = row(name, bug)
-                print(rows[name, bug], flush=True)
-                PAGE.write_text(page(rows))
+            if bug in bugs or (not bugs and (name, bug) not in lines):
+                lines[name, bug] = measure(name, bug)
+                print(lines[name, bug], flush=True)
+                MEASURED.write_text("".join(f"{json.dumps(line)}\n" for line in lines.values()))
+    PAGE.write_text(page())
 
 
 if __name__ == "__main__":

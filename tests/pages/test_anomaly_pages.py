@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from kingslayer.reports.kinds import kinds, plain_name
+from tests.attacks import bugs
 from tests.pages import anomalies
 from tests.source import ROOT
 
@@ -16,11 +17,16 @@ def test_the_pages_are_up_to_date() -> None:
     assert [name for name, text in written.items() if (anomalies.FOLDER / name).read_text("utf-8") != text] == []
 
 
+def test_the_page_of_deliberate_bugs_is_up_to_date() -> None:
+    """It shows what was measured."""
+    assert bugs.PAGE.read_text() == bugs.page()
+
+
 def test_each_kind_has_its_rule() -> None:
     """Every kind that a checker names, or that the search for deliberate bugs has seen, is explained."""
     source = "".join(path.read_text() for path in (ROOT / "checkers").rglob("*.py"))
-    seen = re.findall(r" s \| (.*) \|$", (ROOT / "docs/bugs.md").read_text(), re.M)
-    named = {*re.findall(r'Finding\(\s*"(.+?)"', source), *", ".join(seen).split(", ")} - {"none"}
+    seen = [kind for line in bugs.measured().values() for kind in line["anomalies"]]
+    named = {*re.findall(r'Finding\(\s*"(.+?)"', source), *seen}
     assert len(named) > 60
     assert {*map(plain_name, named)} <= {*kinds()}
 
