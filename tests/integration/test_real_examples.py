@@ -68,3 +68,10 @@ def test_a_signal_leaves_no_postgres(number: int, tmp_path: Path) -> None:
     assert process.returncode != 0
     wait_for(lambda: not any(Path(f"/proc/{pid}/exe").exists() for pid in pids))
     assert shared_memory() <= before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("variant", ["test_right", "test_wrong"])
+def test_mongodb_is_valid_only_with_strong_concerns(variant, tmp_path):
+    """A real system in which only the leader serves gets the right verdicts."""
+    assert passed(ROOT / "examples/mongodb", tmp_path, "-k", variant, "--cluster-backend=netns")
