@@ -18,6 +18,7 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
+from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.errors import Definite
 from kingslayer.facets import Facet
 from kingslayer.generator import Generator, Script, script
@@ -140,7 +141,7 @@ class HoldingClient(FacetClient, ABC):
 
 def _require_belief(hold: Hold) -> None:
     if now_s() >= hold.until_s:
-        raise Definite("this client does not believe that it still holds it")
+        raise Definite(EXPIRED)
 
 
 def now_s() -> float:

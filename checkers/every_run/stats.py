@@ -17,6 +17,10 @@ OK_MIN: Final = 10
 ERRORS_MAX: Final = 10_000
 """So many operations are searched for the most frequent error."""
 
+EXPIRED: Final = "this client does not believe that it still holds it"
+"""The error of a holder that left out a write because its time to live was over. The service was not asked, so with a
+short time to live a run is evidence although no such write succeeded."""
+
 
 def op_table(history: History) -> dict[str, OpCounts]:
     """Return how the operations of each name ended, in order of appearance."""
@@ -87,7 +91,7 @@ class Stats:
             f"none of {counts.invoke:,} {f} operations succeeded "
             f"({counts.fail:,} failed, {counts.info:,} of unknown outcome){_common_error(history, [f])}"
             for f, counts in table.items()
-            if counts.invoke >= self._often and not counts.ok
+            if counts.invoke >= self._often and not counts.ok and not _common_error(history, [f]).endswith(EXPIRED)
         ]
         share = f"{100 * ok / invoked:.2g} %" if invoked else ""
         why = "" if reasons else _common_error(history, [*table])

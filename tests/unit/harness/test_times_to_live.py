@@ -45,6 +45,16 @@ def test_a_watch_may_last_longer_than_the_timeout(tmp_path):
     assert {operation.outcome for operation in history.operations(("watch",))} == {"ok"}
 
 
+def test_a_time_to_live_may_be_over_before_the_holder_writes(tmp_path):
+    """No write to the guarded resource succeeds, and the grants are evidence all the same."""
+    config = RunConfig(
+        system="memory", workload="lock", nemesis=(), rate=100, time_limit_s=5, options={"ttl_s": "0.01"}
+    )
+    summary, history = run(config, tmp_path)
+    assert sum(operation.outcome == "fail" for operation in history.operations(("write",))) >= 50
+    assert summary.verdict == "valid"
+
+
 class BriefLock(MemoryLock):
     """It has no fencing tokens, and refuses more than 2 s."""
 
