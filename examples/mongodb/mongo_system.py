@@ -24,7 +24,7 @@ SETTINGS = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 250, "catc
 def connect(ip):
     """Return a client that talks to this node alone, and sends nothing twice."""
     return AsyncMongoClient(
-        ip, PORT, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=500
+        ip, PORT, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=2000
     )
 
 
@@ -103,6 +103,8 @@ class MongoRegister:
     async def open(self):
         self._client = connect(self._ip)
         self._registers = self._client.test.get_collection("registers", **self._concerns)
+        with suppress(PyMongoError):  # pymongo connects lazily, which would use up the first operation's time
+            await self._client.admin.command("ping")
 
     async def close(self):
         if self._client is not None:
