@@ -13,9 +13,10 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final
 
-from kingslayer.errors import ClientError, ContractError, Definite, describe, traceback_of
+from kingslayer.errors import ClientError, ContractError, Definite, NotLeader, describe, traceback_of
 from kingslayer.harness.libraries.work import Board
 from kingslayer.op import Call
+from kingslayer.plain_values import as_type, plain
 
 Connect = Callable[[str], Any]
 """Takes the name of a new worker, and returns an object with that worker's functions. Usually it is a class."""
@@ -105,7 +106,7 @@ class FunctionClient:
                 await self.close()
                 await self.open()
             case _:
-                answer = await self._call(call.f, *filter(None, [call.key]))
+                answer = plain(await self._call(call.f, *filter(None, [call.key])))
                 if isinstance(answer, int) and not answer:  # False, or a count of no rows
                     raise Definite("refused")
         return None
@@ -120,7 +121,7 @@ class FunctionClient:
         return task
 
     async def _ask(self, method: str, kind: Any, expected: str) -> Any:
-        answer = await self._call(method)
+        answer = as_type(await self._call(method), kind)
         if not isinstance(answer, kind):
             raise self._wrong(method, f"returned {reprlib.repr(answer)}: it must return {expected}")
         return answer
@@ -128,6 +129,8 @@ class FunctionClient:
     async def _call(self, method: str, *args: str) -> Any:
         try:
             return await self._caller.call(getattr(self._functions, method), *args)
+        except NotLeader as refusal:  # a worker keeps its seat
+            raise Definite(refusal.error) from None
         except MISTAKES as error:
             raise self._wrong(method, f"raised {describe(error)}") from error
 

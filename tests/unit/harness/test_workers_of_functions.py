@@ -55,6 +55,12 @@ def queue(**methods: Any) -> Any:
     return partial(type("Queue", (Queue,), methods), [])
 
 
+def test_a_task_may_come_back_as_bytes():
+    """Many client libraries return text as bytes."""
+    connect = queue(claim=lambda self: (task := Queue.claim(self)) and task.encode())
+    assert Workers(connect, time_limit=1).check_claims().verdict == "valid"
+
+
 class Lease:
     """A lock and an election with async methods, and with a bug if one is named."""
 
