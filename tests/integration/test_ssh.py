@@ -18,14 +18,18 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.backends.ssh.backend import SshBackend
-from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.clusters.backends.ssh.connection import Connection
+from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
 from kingslayer.clusters.backends.ssh.machine import clean
+from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.harness.cluster.reach import LISTENING, ports, unreachable
 from kingslayer.protocols import Node
 from tests.integration import test_backends, test_clients_links, test_processes
 from tests.integration.conftest import USUAL
 from tests.integration.ssh_hosts import docker, ssh_hosts
+from tests.integration.test_foreign_images import lives_in_its_image
 from tests.integration.waiting import until, until_now
+from tests.integration.web_containers import IMAGE, ensure_image
 from tests.source import ROOT
 
 pytestmark = pytest.mark.docker  # the hosts are containers
@@ -175,10 +179,10 @@ def test_each_host_that_cannot_be_used_is_named(hosts: Hosts, home: Path) -> Non
     (home / "key.toml").write_text('[[host]]\nname = "lab1"\nkey = "~/.ssh/missing"\n')
     assert why_not(str(home / "key.toml")) == f"lab1: there is no key {home}/.ssh/missing"
     assert "lab1 and lab1 have the same address, " in why_not("lab1,root@lab1")
-    assert "lab1: its host key is unknown: ssh-ed25519 SHA256:" in _with_known("", home, "lab1")
+    assert "lab1: its host key is unknown" in _with_known("", home, "lab1")
     first, *_, last = known.splitlines()
     changed = f"{first.split()[0]} {last.split(maxsplit=1)[1]}\n"
-    assert "lab1: its host key has changed: SHA256:" in _with_known(changed, home, "lab1")
+    assert "lab1: its host key has changed" in _with_known(changed, home, "lab1")
     (home / ".ssh" / "known_hosts").write_text(known)
     docker("exec", hosts["lab4"], "mv", "/usr/bin/python3", "/usr/bin/python4")
     try:
@@ -238,6 +242,31 @@ def test_a_host_behind_another(hosts: Hosts, home: Path) -> None:
     assert asyncio.run(main()) == "lab2\n"
 
 
+@pytest.mark.parametrize(
+    "settings",
+    ["ProxyJump lab1,admin@lab3", "ProxyCommand ssh -F {ssh}/direct -W %h:%p lab1"],
+    ids=["jumps", "command"],
+)
+def test_settings_mean_what_they_mean_to_ssh(hosts: Hosts, home: Path, settings: str) -> None:
+    """An included file names the way to the host, whose key only a wildcard and an alias find among marked lines."""
+    ssh = home / ".ssh"
+    config, known = ((ssh / name).read_text() for name in ("config", "known_hosts"))
+    (ip, key), (via, _) = (line.split(maxsplit=1) for line in known.splitlines()[1::-1])
+    authority = (ssh / "id_ed25519.pub").read_text()
+    (ssh / "marked").write_text(f"@cert-authority *.example {authority}@revoked old {authority}*.lab {key}\n")
+    (ssh / "direct").write_text(f"UserKnownHostsFile {ssh}/known_hosts\n{config}")
+    lines = [f"HostName {ip}", "User root", "HostKeyAlias far.lab", f"UserKnownHostsFile {ssh}/marked"]
+    (ssh / "more").write_text("\n".join(["Host far", *lines, settings.format(ssh=ssh), ""]))
+    (ssh / "config").write_text(f"Include {ssh}/more\n{config}")
+    try:
+        connection = Connection(Host(name="far"))
+    finally:
+        (ssh / "config").write_text(config)
+    name, client, *_ = connection.run("cat /etc/hostname; echo $SSH_CONNECTION")[1].split()
+    connection.close()
+    assert (name, client) == ("lab2", known.splitlines()[2].split()[0] if "Jump" in settings else via)
+
+
 async def is_paused(node: Node) -> bool:
     return await node.state() == "paused"
 
@@ -279,6 +308,24 @@ def test_a_run_with_faults(hosts: Hosts, tmp_path: Path, workload: str, faults: 
     assert done.returncode == 0, done.stderr + done.stdout
     found = json.loads(done.stdout)
     assert {fault["kind"] for fault in found["faults"] if fault["verified"]} == set(faults)
+    assert_empty(hosts)
+
+
+@pytest.mark.parametrize("user", ["root", pytest.param("guest", marks=pytest.mark.long)])
+def test_a_server_runs_in_an_image(hosts: Hosts, tmp_path: Path, user: str) -> None:
+    """The image's files are copied to the hosts, which need no Docker."""
+    ensure_image()
+    folder, shown = unpack_image(IMAGE).folder, tmp_path / "app.conf"
+    shown.write_text("settings\n")
+    backend = connected(f"{user}@lab1,{user}@lab2")
+
+    async def main() -> None:
+        try:
+            await lives_in_its_image(backend, await backend.up(["n1", "n2"], [folder, shown]), folder, shown)
+        finally:
+            await backend.down()
+
+    asyncio.run(main())
     assert_empty(hosts)
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from kingslayer.errors import UsageError
+from kingslayer.quoting import command_line
 from kingslayer.settings_files import read_toml
 
 SUFFIX: Final = ".toml"
@@ -22,7 +24,7 @@ class Host(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
         user: who logs in.
         port: of the SSH server.
         key: file with the private key.
-        jump: the host through which the connection goes.
+        jump: the hosts through which the connection goes, as for `ssh -J`.
         ip: the address at which the other nodes and the clients reach it. By default the one that SSH uses.
     """
 
@@ -33,10 +35,14 @@ class Host(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     jump: str = ""
     ip: str = ""
 
+    def arguments(self) -> list[str]:
+        """Return the arguments with which `ssh` reaches it."""
+        options = {"-p": str(self.port or ""), "-J": self.jump, "-i": os.path.expanduser(self.key), "-l": self.user}
+        return [*(word for flag, value in options.items() if value for word in (flag, value)), "--", self.name]
+
     def command(self) -> str:
-        """Return the command that reaches it in the same way."""
-        options = (f"-p {self.port} " if self.port else "") + (f"-J {self.jump} " if self.jump else "")
-        return f"ssh {options}{self.user}{'@' if self.user else ''}{self.name}"
+        """Return the command that reaches it in the same way, for people."""
+        return command_line(["ssh", *(word for word in self.arguments() if word != "--")])
 
 
 def read_hosts(text: str) -> list[Host]:
