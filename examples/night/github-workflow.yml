@@ -1,5 +1,6 @@
 # Copy this to .github/workflows/night.yml. It expects night.toml and known.toml at the top of the repository, and
 # kingslayer with the extras of your systems in requirements.txt.
+# Servers come from their makers. Redis and Java come from Debian's image, through the runner's Docker.
 name: night
 on:
   schedule:
@@ -12,18 +13,20 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
       - run: pip install --requirement requirements.txt
-      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
+      - name: Say what the runner can do
+        run: sudo "$(command -v kingslayer)" doctor
       - name: Do the runs, as root for the faults of disks
         run: sudo "$(command -v kingslayer)" campaign night.toml
-      - if: always()
-        run: sed 's/^/- /' store/latest-night/summary.txt >> "$GITHUB_STEP_SUMMARY"
+      - name: Write each run's verdict into the job's summary
+        if: always()
+        run: if test -e store/latest-night/summary.md; then cat store/latest-night/summary.md >> "$GITHUB_STEP_SUMMARY"; fi
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: store
           path: store

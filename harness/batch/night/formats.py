@@ -1,7 +1,8 @@
-"""The results of a night as files: JSON, HTML, JUnit XML, and a short text for a chat message."""
+"""The results of a night as files: JSON, HTML, JUnit XML, Markdown, and a short text for a chat message."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -11,6 +12,7 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.night.results import Results, is_judged, keys_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.limits import cut
 from kingslayer.printable import visible
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page
@@ -19,6 +21,8 @@ from kingslayer.reports.words import amount
 JSON: Final = "results.json"
 HTML: Final = "results.html"
 CHAT_ITEMS_MAX: Final = 5
+MARKDOWN_BYTES_MAX: Final = 900_000
+"""GitHub refuses a job's summary of more than 1 MiB."""
 
 
 def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
@@ -30,6 +34,7 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     files = RunFolder(folder)
     files.write_json(JSON, results)
     files.write("summary.txt", text(results, CHAT_ITEMS_MAX))
+    files.write("summary.md", markdown(results, outcomes))
     files.write("junit.xml", junit(results, outcomes))
     files.write(HTML, html(results, outcomes))
 
@@ -63,6 +68,31 @@ def _state(results: Results, outcome: Outcome) -> str:
     if not (keys := keys_of(outcome)):
         return outcome.summary.verdict
     return "new" if any(each.key in keys for each in results.new) else "known"
+
+
+def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
+    """Return the findings and a table with each run's verdict, for the summary of a CI job. New findings come first."""
+    title, *items = map(_literal, text(results, CHAT_ITEMS_MAX).splitlines())
+    lines = [f"### {title}", "", *(f"- {item}" for item in items), ""]
+    lines += ["| verdict | system | workload | faults | seed | why |", "|---|---|---|---|---|---|"]
+    states = [(_state(results, each), each) for each in outcomes]
+    states.sort(key=lambda pair: (pair[0] != "new", pair[0] == "valid"))
+    room = MARKDOWN_BYTES_MAX
+    for number, (state, each) in enumerate(states):
+        summary = each.summary
+        verdict = state if state == summary.verdict else f"{summary.verdict} ({state})"
+        why = summary.anomalies[0].summary if summary.anomalies else summary.error or ""
+        row = f"| {' | '.join(map(_literal, (verdict, *each.combination, str(each.config.seed), cut(why))))} |"
+        if (room := room - len(row.encode()) - 1) < 0:
+            lines += ["", f"{amount(len(states) - number, 'more run')}: see {HTML}."]
+            break
+        lines.append(row)
+    return "\n".join(lines) + "\n"
+
+
+def _literal(words: str) -> str:
+    """Return one line of Markdown that shows a text as it is."""
+    return re.sub(r"([\\`*_\[\]<>|&~$])", r"\\\1", " ".join(visible(words).split()))
 
 
 def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
