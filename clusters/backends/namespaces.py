@@ -20,6 +20,7 @@ CAPABILITY_VERSION_3 = 0x20080522
 PR_CAP_AMBIENT = 47
 PR_CAP_AMBIENT_RAISE = 2
 PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
+INSTALL = "install the package "
 UNSHARE = ("unshare", "--net", "--ipc", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 """Creates a node: its own network and mounts, and processes that end with the first one."""
 
@@ -88,8 +89,8 @@ def unshare(flags: int, what: str) -> None:
         return
     number = ctypes.get_errno()
     remedy = {
-        errno.ENOSPC: "raise the sysctls user.max_user_namespaces and user.max_net_namespaces, or use Docker",
-        errno.EPERM: "run as root, or set the sysctl kernel.unprivileged_userns_clone=1; in a container, give it "
+        errno.ENOSPC: "sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000, or use Docker",
+        errno.EPERM: "sudo sysctl kernel.unprivileged_userns_clone=1, or run as root; in a container, give it "
         "--cap-add SYS_ADMIN --cap-add NET_ADMIN and an unconfined seccomp and apparmor profile",
         errno.EINVAL: "enter before the process starts its first thread",
     }.get(number, "run as root, or use Docker")
@@ -105,7 +106,7 @@ def write_maps(uid: int, gid: int) -> None:
     except OSError as error:
         raise StepFailed(
             f"the user namespace cannot be used: writing {error.filename} failed: {error.strerror}",
-            "set the sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu 24.04 and later), or run as root",
+            "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu 24.04 and later), or run as root",
         ) from None
 
 
@@ -139,7 +140,7 @@ def tool(argv: list[str], text: str = "") -> str:
     try:
         done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=10, env=environment)  # noqa: S603
     except FileNotFoundError:
-        raise StepFailed(f"{argv[0]} is not installed", f"install the package {package}") from None
+        raise StepFailed(f"{argv[0]} is not installed", f"{INSTALL}{package}") from None
     except subprocess.TimeoutExpired:
         raise StepFailed(f"{argv[0]} did not end within 10 s", "the machine may be overloaded") from None
     if done.returncode:

@@ -23,6 +23,7 @@ from kingslayer.clusters.backends.carrier import Carrier
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
+from kingslayer.clusters.distributions import install_command
 from kingslayer.errors import ClusterError
 from kingslayer.protocols import Node, Unavailable
 
@@ -57,6 +58,8 @@ class NetnsBackend(RemoteBackend):
         if done.returncode == 0:
             return None
         reason, _, remedy = done.stdout.strip().rpartition("\n")
+        if remedy.startswith(namespaces.INSTALL):
+            remedy = install_command(remedy.removeprefix(namespaces.INSTALL))
         return Unavailable(reason or done.stderr.strip(), remedy or "run as root, or use Docker")
 
     def enter(self) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kingslayer.harness.cli import check, findings, lists, maelstrom, new, output, run, serve, trial
+from kingslayer.harness.cli import check, completion, doctor, findings, lists, maelstrom, new, output, run, serve, trial
 from kingslayer.release import VERSION
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
@@ -48,13 +48,15 @@ def cli() -> None:
 for command in (
     run.run, trial.trial, run.campaign, check.check, check.report, serve.serve, check.export,
     findings.shrink, findings.triage, lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
-    maelstrom.maelstrom,
+    maelstrom.maelstrom, doctor.doctor,
 ):  # fmt: skip
     cli.add_command(command)
 
 
 def main() -> None:
     """Run the command and exit, even if a task or a thread of a user's client never ends."""
+    if os.environ.get(completion.VARIABLE):
+        cli.main(complete_var=completion.VARIABLE)  # click answers the shell, and exits
     code = _run()
     others = [each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()]
     for thread in others:

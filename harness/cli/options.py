@@ -11,6 +11,7 @@ import click
 import msgspec
 
 from kingslayer.config import OPTIONS
+from kingslayer.harness.cli.completion import complete
 from kingslayer.option import Option, split_pairs
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -56,6 +57,8 @@ def _flag(option: Option, default: Any) -> Callable[[Command], Command]:
     if option.kind is bool:
         return click.option(f"{option.flag}/--no{option.flag[1:]}", option.key, default=default, help=option.help)
     declare = partial(click.option, option.flag, option.key, metavar=option.metavar, help=option.help)
+    if option.kind in (str, tuple):
+        declare = partial(declare, shell_complete=complete)
     if option.kind is dict:
         return declare(multiple=True, callback=pairs)
     kind: Any = option.kind if option.kind in (int, float) else str

@@ -12,12 +12,13 @@ import click
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
+from kingslayer.harness.cli.completion import complete
 from kingslayer.option import split_names
 from kingslayer.terminal import say
 
 
 @click.command("run")
-@click.argument("system", required=False)
+@click.argument("system", required=False, shell_complete=complete)
 @options.of_run()
 @click.option("--reads", metavar="KIND", help="How registers are read. Short for --option reads=KIND.")
 @click.option(
@@ -67,7 +68,7 @@ def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
 
 
 @click.command("campaign")
-@click.argument("systems", metavar="SYSTEM...|FILE.toml", nargs=-1, required=True)
+@click.argument("systems", metavar="SYSTEM...|FILE.toml", nargs=-1, required=True, shell_complete=complete)
 @click.option(
     "--workload", "workloads", default="", metavar="NAMES", help="Workloads, such as lock,register. By default all."
 )

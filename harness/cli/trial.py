@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kingslayer.harness.cli import options, output
+from kingslayer.harness.cli.completion import complete
 from kingslayer.terminal import say
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ _INDENT = 9
 
 
 @click.command("try")
-@click.argument("system", required=False)
+@click.argument("system", required=False, shell_complete=complete)
 @options.of_run("backend", "options")
 def trial(system: str | None, **flags: Any) -> int:
     """Find mistakes in the code that tests a system.

@@ -1,0 +1,90 @@
+"""What this machine can do, and the command for each thing that it lacks. Nothing is downloaded or changed."""
+
+from __future__ import annotations
+
+import os
+import platform
+import shutil
+from collections.abc import Iterator, Mapping
+from importlib.util import find_spec
+from typing import Final, NamedTuple
+
+from kingslayer.clusters.backends import engine
+from kingslayer.clusters.backends.docker import DockerBackend
+from kingslayer.clusters.backends.netns import NetnsBackend
+from kingslayer.clusters.cache import cache_folder
+from kingslayer.clusters.distributions import install_command
+from kingslayer.clusters.packages.debian import find_mirror
+from kingslayer.clusters.packages.sources import MIRROR, conda_client
+from kingslayer.errors import ClusterError
+
+EXTRAS: Final[Mapping[str, tuple[str, str]]] = {
+    "etcd": ("grpc", "client of etcd"),
+    "zookeeper": ("kazoo", "client of ZooKeeper"),
+    "nats": ("nats", "client of NATS"),
+    "redis": ("redis", "client of Redis"),
+    "serve": ("uvicorn", "kingslayer serve"),
+    "parquet": ("pyarrow", "Parquet files"),
+    "dask": ("distributed", "nights on dask"),
+}
+"""By optional dependency of kingslayer: a module of it, and what needs it."""
+FREE_MB_MIN: Final = 1000
+
+
+class Ability(NamedTuple):
+    """One thing that this machine can do or lacks.
+
+    Attributes:
+        name: such as "backend docker".
+        detail: what was found, or why it is missing.
+        remedy: what would change that; "" if nothing is missing.
+    """
+
+    name: str
+    detail: str = ""
+    remedy: str = ""
+
+
+def examine() -> Iterator[Ability]:
+    """Yield the abilities of this machine, as they are found."""
+    yield Ability("simulated runs", f"Python {platform.python_version()}; checking of histories, too")
+    has_disks = False
+    for backend in (DockerBackend("0"), NetnsBackend("0")):
+        lacking = backend.probe()
+        has_disks |= not lacking and "disk" not in backend.lacks
+        yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
+    yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
+    loops = has_disks and os.path.exists("/dev/loop-control") and "loop devices"
+    no_loops = "they need loop devices, and Docker or root"
+    yield _either("faults power, disk", loops, no_loops, "sudo modprobe loop; then use Docker, or run as root")
+    x86 = platform.machine() == "x86_64" and "x86_64"
+    yield _either("fault clock", x86, f"it is tested on x86_64, not on {platform.machine()}", "use such a machine")
+    yield from _sources()
+    pip = "pip" if find_spec("pip") else "uv pip"
+    for extra, (module, purpose) in EXTRAS.items():
+        found = find_spec(module) and module
+        yield _either(purpose, found, f"{module} is not installed", f"{pip} install 'kingslayer[{extra}]'")
+
+
+def _sources() -> Iterator[Ability]:
+    """Yield where servers can come from, and the room for them."""
+    mirror = os.environ.get(MIRROR, "")
+    releases = mirror != "none" and f"etcd, ZooKeeper, NATS and Consul from {mirror or 'their sites'} (not tried)"
+    yield _either("makers' releases", releases, f"{MIRROR} is none", f"unset {MIRROR}")
+    has_engine = isinstance(engine.look(), str)
+    sources = {"this host's apt": find_mirror(), "Debian's image": has_engine, "conda-forge": conda_client()}
+    found = ", ".join(name for name, works in sources.items() if works)
+    lacking = "they come from Debian or conda-forge, and there is no client for either"
+    yield _either("Redis, Java", found and f"from {found}", lacking, f"{install_command('docker')}, or get micromamba")
+    yield _either("--image", has_engine and "from the Docker engine", "no engine answers", "see backend docker")
+    try:
+        free_mb = shutil.disk_usage(folder := cache_folder()).free // 10**6
+    except ClusterError as error:
+        yield Ability("cache", error.message, error.hint)
+    else:
+        room = f"{folder}, {free_mb:,} MB free"
+        yield _either("cache", free_mb >= FREE_MB_MIN and room, room, "export XDG_CACHE_HOME=/a/folder/with/room")
+
+
+def _either(name: str, found: object, lacking: str, remedy: str) -> Ability:
+    return Ability(name, str(found)) if found else Ability(name, lacking, remedy)
