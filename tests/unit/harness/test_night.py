@@ -69,7 +69,7 @@ def test_a_real_run_gets_into_all_formats() -> None:
     assert "stale read, in 1 of 1 run" in (LATEST / "summary.txt").read_text()
     rows = [line for line in (LATEST / "summary.md").read_text().splitlines() if line.startswith("| ")][1:]
     assert rows[0].startswith("| invalid (new) | memory")
-    assert "stale read" in rows[0]
+    assert len(rows) == 1
     report = Path(results.new[0].store, "report.html")
     assert report.exists()
     assert f'href="../{report.relative_to("store")}"' in (LATEST / "results.html").read_text()
