@@ -8,6 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
+from kingslayer.parts import UNPRIVILEGED
+
 if TYPE_CHECKING:
     from kingslayer.checkers import Linearizable
     from kingslayer.nodes import Node
@@ -138,7 +140,6 @@ class Right(StrEnum):
 
 
 _PARTS = {"filter": ("links", "packets"), "trace": ("clock",), "volume": ("disk",), "hold": ("flush_delay",)}
-_WITHOUT_A_RIGHT = ("probes", "cpu", "memory", "files")
 
 
 def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
@@ -150,7 +151,7 @@ def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
         args, given = args[:-1], args[-1]
     else:
         return None
-    parts = frozenset((*_WITHOUT_A_RIGHT, *(part for right in given for part in _PARTS[right])))
+    parts = UNPRIVILEGED.union(*(_PARTS[right] for right in given))
     return partial(method, *args, **named, parts=parts)
 
 

@@ -27,6 +27,7 @@ from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
+from kingslayer.parts import UNPRIVILEGED
 from kingslayer.printable import visible
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
@@ -85,6 +86,7 @@ class ClusterSession:
         self._families = self.config.nemesis if self._chosen else possible
         named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any
         parts = nemesis.parts_for(self._families if named else possible)
+        parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
         self._cluster = StandingCluster(session, config, store, Log(), parts)
 
     def bring_up(self) -> StandingCluster:

@@ -114,7 +114,11 @@ class _OldMember:
         if isinstance(self.new, Adapted):
             found = getattr(import_module(_CALLS), self.new.by)
             return partial(found, instance) if callable(found) else found
-        return attrgetter(self.new.partition(":")[2].partition(".")[2])(instance)
+        path = self.new.partition(":")[2].partition(".")[2]
+        if "." not in path:
+            return getattr(instance, path)
+        # If the part of a node is missing, its own error must show; Python would replace one that is raised here.
+        return lambda *args, **named: attrgetter(path)(instance)(*args, **named)
 
 
 class _OldPackage(ModuleType):

@@ -331,3 +331,6 @@ class Parts(Protocol):
 
 PARTS: Final[Mapping[str, type]] = get_type_hints(Parts)
 """The protocol of each part, by name."""
+
+UNPRIVILEGED: Final = frozenset({"probes", "cpu", "memory", "files"})
+"""The parts for which a node needs no special right."""
