@@ -137,3 +137,27 @@ def test_the_old_methods_of_a_node_cut_and_probe_a_link():
         asyncio.run(probed())
     assert {each.filename for each in warned} == {__file__}
     assert "kingslayer.nodes.Node.block is deprecated: use kingslayer.nodes.Node.links.cut" in str(warned[1].message)
+
+
+OLD_FIXTURES = """
+import pytest
+from kingslayer import RunWorkload, StandingCluster
+from kingslayer.harness.plugin import _SESSION
+
+def test_old(cluster, request):
+    with pytest.warns(DeprecationWarning, match="use the fixture run_workload"):
+        run_workload = RunWorkload(cluster, request.config.stash[_SESSION], request.node)
+    run_workload("register", time_limit=0.2)
+    with pytest.warns(DeprecationWarning, match="use parts instead of rights"):
+        other = StandingCluster(cluster._session, cluster._config, cluster._store, cluster._observer, rights={"filter"})
+    other.up()
+    other.wait(other.nodes["n1"].links.cut([]))
+    other.close()
+"""
+
+
+def test_the_fixtures_classes_take_their_old_arguments(tmp_path):
+    """A RunWorkload of (cluster, session, item) does a run, and a StandingCluster with `rights` starts."""
+    (tmp_path / "test_old.py").write_text(OLD_FIXTURES)
+    options = ("--cluster=3", "--cluster-system=memory", "--cluster-nemesis=none")
+    assert "1 passed" in python("-m", "pytest", *options, cwd=tmp_path)
