@@ -1,13 +1,9 @@
-"""A client program with every facet: it passes each request on to the coordinator's own facets.
-
-python bridge_client.py [twice]; with `twice`, it sends a write again after an unknown outcome.
-"""
+"""A client program with every facet: it passes each request on to the coordinator's own facets."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from contextlib import suppress
 
 import msgspec
 
@@ -38,9 +34,6 @@ class Bridge:
                 self.waiting.cancel()
             self.stream, self.waiting = getattr(self.facet, f)(*arguments), None
             return None
-        if f == "write" and "twice" in sys.argv:
-            with suppress(Indefinite):
-                return await self.facet.write(*arguments)
         return await getattr(self.facet, f)(*arguments)
 
     async def _next(self, wait_s: float) -> list:

@@ -46,6 +46,13 @@ def by_program() -> str:
     return (EXAMPLE / "by_program.toml").read_text().replace("{here}/", "").replace("../..", str(ROOT))
 
 
+def build_client(source: Path, folder: Path) -> None:
+    """Compile a client program into a folder."""
+    if not shutil.which("rustc"):
+        pytest.skip("the client program needs rustc")
+    subprocess.run(["rustc", source], cwd=folder, check=True)
+
+
 @pytest.fixture(scope="module")
 def descriptions(tmp_path_factory):
     """Return a function that gives the path of the coordinator's description, by "http" or by "program"."""
@@ -54,10 +61,8 @@ def descriptions(tmp_path_factory):
     def path(kind: str) -> str:
         if kind == "http":
             return str(EXAMPLE / "kingslayer.toml")
-        if not shutil.which("rustc"):
-            pytest.skip("the client program needs rustc")
         if not (folder / "client").exists():
-            subprocess.run(["rustc", "--deny=warnings", EXAMPLE / "client.rs"], cwd=folder, check=True)
+            build_client(EXAMPLE / "client.rs", folder)
         return write(folder, by_program())
 
     return path
@@ -181,23 +186,24 @@ def test_a_server_speaks_redis_without_sentinel(tmp_path):
     judged(tmp_path, write(tmp_path, text), "--nodes", "1", "--nemesis", "kill", limit_s=4, interval_s=2, ok=20)
 
 
-def bridged(folder: Path, facets: list[str], *words: str) -> str:
-    """Describe the coordinator with bridge_client.py as its client program."""
-    program = json.dumps([sys.executable, str(Path(__file__).with_name("bridge_client.py")), *words])
-    return write(folder, f"{by_program().partition('[client]')[0]}[client]\nprogram = {program}\nfacets = {facets}")
-
-
 @LONG
 @pytest.mark.parametrize("workload", ["lease", "watch", "task-claim", "txn-append", "keyspace", "membership"])
 def test_a_program_reaches_every_facet(workload, tmp_path):
     """The workloads of the facets that the example lacks are valid through a client program."""
-    words = (bridged(tmp_path, list(PROTOCOLS)), "--workload", workload, "--nemesis", "none", "--concurrency", "6")
-    judged(tmp_path, *words, *SMALL, limit_s=8, interval_s=2, ok=20)
+    program = json.dumps([sys.executable, str(Path(__file__).with_name("bridge_client.py"))])
+    text = f"{by_program().partition('[client]')[0]}[client]\nprogram = {program}\nfacets = {list(PROTOCOLS)}"
+    words = ("--workload", workload, "--nemesis", "none", "--concurrency", "6", *SMALL)
+    judged(tmp_path, write(tmp_path, text), *words, limit_s=8, interval_s=2, ok=20)
 
 
 @LONG
 def test_a_program_that_resends_is_found(tmp_path):
     """`try` holds a client program to the proof that each request is sent once."""
-    bridged(tmp_path, ["register"], "twice")
+    source = (EXAMPLE / "client.rs").read_text()
+    once = "match perform(&mut node, &Object::parse(&line?)) {"
+    twice = "let it = Object::parse(&line?); match perform(&mut node, &it).or_else(|_| perform(&mut node, &it)) {"
+    (tmp_path / "client.rs").write_text(source.replace(once, twice))
+    build_client(tmp_path / "client.rs", tmp_path)
+    write(tmp_path, by_program().replace(', "lock", "election"', ""))
     done = kingslayer(tmp_path, "try")
-    assert (done.returncode, "WRONG  write sent its request again" in done.stdout) == (4, True), done
+    assert (done.returncode, "WRONG  write sent its request again" in done.stdout) == (4, True), done.stdout

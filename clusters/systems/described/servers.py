@@ -89,16 +89,16 @@ class ProgramServers:
         self._replaced: dict[str, Sequence[str]] = {}
         self.paths: list[Path] = []
         self.builds: dict[str, str] = {}
-        for key, (program, *arguments) in self._commands.items():
-            self._install(templates.fill(program, chosen), description.where("server", key))
-            for word in arguments:
-                if templates.names_in(word) <= chosen.keys():
-                    self._show(templates.fill(word, chosen))
         for name in (templates.fill(each, chosen) for each in description.server.files):
             if not (path := description.folder / name).exists():
                 where = description.where("server", "files")
                 raise UsageError(f"{where}: there is no {name}", f"relative paths begin in {description.folder}")
             self.paths.append(path.resolve())
+        for key, (program, *arguments) in self._commands.items():
+            self._install(templates.fill(program, chosen), description.where("server", key))
+            for word in arguments:
+                if templates.names_in(word) <= chosen.keys():
+                    self._show(templates.fill(word, chosen))
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """See Servers."""
@@ -106,16 +106,20 @@ class ProgramServers:
         return Launch([each for word in words for each in self._replaced.get(word, (word,))], {})
 
     def _install(self, program: str, where: str) -> None:
-        """Copy a program that is named by a path. The nodes look for any other one, such as java, on their PATH."""
+        """Copy a program with its libraries. One among `files` stays in its place: it may need the files around it."""
         path = require_program(program, self._description.folder, where)
-        if "/" in program:
-            try:
-                installed = copy_binary(path)
-            except UsageError as error:
-                raise UsageError(f"{where}: {error.message}", error.hint) from None
-            self._replaced[program] = installed.command
-            self.paths += installed.paths
-            self.builds["binary"] = sha256(path)
+        if "/" not in program:  # the nodes look for it on their own PATH
+            return
+        self.builds["binary"] = sha256(path)
+        if any(path.resolve().is_relative_to(shown) for shown in self.paths):
+            self._replaced.setdefault(program, (str(path.parent.resolve() / path.name),))
+            return
+        try:
+            installed = copy_binary(path)
+        except UsageError as error:
+            raise UsageError(f"{where}: {error.message}", error.hint) from None
+        self._replaced[program] = installed.command
+        self.paths += installed.paths
 
     def _show(self, word: str) -> None:
         """Make a relative path absolute, as in server.js or --config=./conf. A server works in its node's folder."""
