@@ -47,15 +47,16 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	@touch $@
 
 # The three tiers that CI runs, in this order. A test's folder and its marks decide: see CONTRIBUTING.md.
-test: lint  ## lint, types, unit tests, and one real run for each backend (4 minutes)
+test: .venv/.stamp  ## lint, types, unit tests, and one real run for each backend (4 minutes)
+	$(MAKE) --no-print-directory --jobs 2 lint .venv/.kernels
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) -m 'not slow and not long' $(SLOW_FOLDERS:%=--ignore tests/%) $(APART)
 
 slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simulations (4 minutes)
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) -m 'slow and not long' $(APART)
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'slow and not long' $(APART)
 
 # These tests measure time, so nothing that keeps a processor busy runs beside them.
 integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (7 minutes)
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'not long' tests/integration
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 3) -m 'not long' tests/integration
 
 long: .venv/.kernels  ## the tests that CI leaves out: more versions, containers and Patroni (15 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m long --ignore tests/pages/test_browser.py
@@ -76,7 +77,7 @@ pictures: .venv/.kernels  ## write docs/anomalies and the pictures of pages in d
 	$(BIN)/python -m tests.pages.anomalies
 	$(BIN)/python -m tests.pages.pictures
 
-lint: .venv/.kernels  ## lint and format of all code, and the types of the source
+lint: .venv/.stamp  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
@@ -95,7 +96,7 @@ fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, 
 	$(BIN)/python -m tests.simulation $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
 
-mutants: .venv/.kernels  ## small mistakes in the code that decides on verdicts, each of which must make a test fail (15 minutes)
+mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness and in the judge, each of which must fail a test (15 minutes)
 	$(BIN)/python -m tests.mutants
 
 attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root)

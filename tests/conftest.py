@@ -6,6 +6,7 @@ The default profile is fast. `--hypothesis-profile=fuzz` searches for longer.
 from __future__ import annotations
 
 import os
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ from hypothesis import HealthCheck, settings
 from tests import failed_runs
 from tests.same_host import SameHost
 
-SLOW_FOLDERS = [Path(__file__).with_name(name) for name in ("contract", "pages", "simulation")]
+SLOW_FILES = ("contract/*", "pages/*", "simulation/*", "unit/harness/test_*_runs.py")
 """Every test in them has the mark `slow`."""
 
 SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
@@ -32,8 +33,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of slow folders."""
-    if any(map(item.path.is_relative_to, SLOW_FOLDERS)):
+    """Mark the tests of slow files."""
+    if any(fnmatch(os.path.relpath(item.path, Path(__file__).parent), pattern) for pattern in SLOW_FILES):
         item.add_marker(pytest.mark.slow)
 
 

@@ -22,7 +22,6 @@ import pytest
 from click.testing import CliRunner
 from markdown_it import MarkdownIt
 from markdown_it.token import Token
-from mypy import api as mypy
 
 from kingslayer import workloads
 from kingslayer.checkers import MODEL_NAMES, checker_for
@@ -46,6 +45,7 @@ from kingslayer.op import EventType, Op
 from kingslayer.team import actions, guard
 from kingslayer.team import commands as team_commands
 from tests.source import ROOT, product_files
+from tests.type_check import assert_typed
 
 NODES = ["n1", "n2", "n3"]
 PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
@@ -247,8 +247,8 @@ def annotated(code: str) -> str:
     return ast.unparse(tree)
 
 
-def test_python_is_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The Python blocks of each page, one after the other, are a module without an error of types."""
+def test_python_is_typed(tmp_path: Path) -> None:
+    """A user's typed file, and the Python blocks of each page as one module, agree with the public types."""
     files = []
     for page in PAGES:
         if code := "\n".join(blocks(page, "python")):
@@ -256,9 +256,7 @@ def test_python_is_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
             names = ", ".join(sorted(set(FIXTURES.values()) - {"str"}))
             files[-1].write_text(f"# mypy: {RELAXED}\nfrom kingslayer import {names}\n{annotated(code)}\n")
     assert files
-    monkeypatch.chdir(ROOT)
-    report, errors, status = mypy.run([str(file) for file in files])
-    assert status == 0, report + errors
+    assert_typed(ROOT / "tests/typed_system.py", *files)
 
 
 def test_the_code_about_models_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -274,6 +272,7 @@ def test_the_code_about_models_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert names["found"].verdict == "valid"
 
 
+@pytest.mark.slow
 def test_the_code_about_pytest_runs(tmp_path: Path) -> None:
     """The tests of how-to-pytest.md pass on the system in memory; those that take long are only collected."""
     (tmp_path / "test_it.py").write_text("\n".join(blocks(ROOT / "docs/how-to-pytest.md", "python")))

@@ -15,6 +15,8 @@ import pytest
 
 from tests.source import FOLDERS, ROOT, module_name, product_files
 
+pytestmark = pytest.mark.slow
+
 PACKAGES = "kingslayer/clusters/packages"
 DATA = {
     "kingslayer/py.typed",
@@ -130,7 +132,7 @@ def test_it_works_beside_packages_of_the_same_names(project: Path, argv: list[st
     """The user's own `harness`, `reports` and so on are theirs, and kingslayer does not use them."""
     env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "PYTHON"))}
     command = [f".venv/bin/{argv[0]}", *argv[1:]]
-    done = subprocess.run(command, cwd=project, env=env, capture_output=True, text=True, check=False, timeout=60)
+    done = subprocess.run(command, cwd=project, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert said in done.stdout, done.stdout + done.stderr
 

@@ -1,4 +1,4 @@
-"""A system and a test as a user writes them with types. `make lint` shows that `mypy --strict` accepts them."""
+"""A system and a test as a user writes them with types. test_docs.py shows that `mypy --strict` accepts them."""
 
 from __future__ import annotations
 

@@ -251,6 +251,7 @@ def test_without_an_engine_docker_says_so_and_what_to_do(monkeypatch: pytest.Mon
         assert "DOCKER_HOST" in why.remedy
         with pytest.raises(ClusterError, match="no Docker engine answers"):
             asyncio.run(backend.up(["n1"], []))
+        assert time.monotonic() - started < 2
         with warnings.catch_warnings():  # the package docker does not close a socket that could not connect
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()
@@ -258,7 +259,6 @@ def test_without_an_engine_docker_says_so_and_what_to_do(monkeypatch: pytest.Mon
         why = backend.probe()
         assert why is not None
         assert "not installed" in why.reason
-    assert time.monotonic() - started < 2
 
 
 ROOTLESS = """

@@ -10,13 +10,13 @@ from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
-from mypy import api as mypy
 
 from kingslayer.errors import UsageError
 from kingslayer.harness.cli.main import cli
 from tests.pages import stage
 from tests.source import ROOT
 from tests.test_docs import tokens
+from tests.type_check import assert_typed
 
 
 def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
@@ -70,6 +70,4 @@ def test_a_new_system_is_typed_and_overwrites_nothing(tmp_path: Path, monkeypatc
     Path("my-db/fits.py").write_text(
         "from kingslayer import System\nfrom my_db_system import MyDbSystem\nsystem: System = MyDbSystem('', {})\n"
     )
-    monkeypatch.chdir(ROOT)
-    report, errors, status = mypy.run([str(tmp_path / "my-db")])
-    assert status == 0, report + errors
+    assert_typed(tmp_path / "my-db")

@@ -357,6 +357,7 @@ def one_after_the_other(tasks: int, rounds: int) -> History:
     return History(events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("tasks", "rounds"), [(10_000, 2), (1, 25_000)])
 def test_a_hundred_thousand_events_take_a_second(tasks: int, rounds: int) -> None:
     """Many tasks, or one that is claimed again and again, are checked in 3 s of processor time (measured: 0.5 s)."""

@@ -57,6 +57,7 @@ SUBJECTS: dict[str, tuple[Checker, Spec]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SUBJECTS)
 def test_witness_is_a_proof_and_minimal(name: str) -> None:
     """By the oracle, the witness alone is invalid, and it is valid without any one of its operations."""
@@ -115,6 +116,7 @@ def test_a_value_that_was_written_often_is_proved_stale_by_all_its_writes() -> N
     _hold_smallest(MODELS["register"], history, anomaly)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ["acquire", "release"])
 def test_a_mutex_is_proved_wrong_by_all_that_might_have_come_late(last: str) -> None:
     """The witness has every release before a double grant, or every acquire before a release of a free mutex."""
@@ -163,6 +165,7 @@ def _steps_bag(bag: frozenset[int], op: ModelOp) -> Sequence[frozenset[int]]:
     return [bag - {op.result}] if op.result in bag else []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("each", "kind", "fault"),
     [

@@ -217,6 +217,7 @@ def test_every_double_grant_is_found() -> None:
     assert 30 < found < 270
 
 
+@pytest.mark.slow
 def test_a_long_history_takes_little_time() -> None:
     """A valid history of 100,000 events of one lock is checked in 3 s of processor time."""
     locks = Locks()

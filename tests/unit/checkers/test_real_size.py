@@ -44,8 +44,8 @@ def test_few_values_are_decided(check: ModuleType) -> None:
 
 
 def test_a_real_run_takes_seconds(check: ModuleType) -> None:
-    """30,000 operations on 100 keys are decided within ten seconds. An idle core needs a third of a second."""
+    """30,000 operations on 100 keys are decided in 10 s of processor time (measured: 0.3 s)."""
     history = check.generate(check.Shape(keys=100, info=0.05), 4)
-    start = time.perf_counter()
+    start = time.process_time()
     assert Linearizable(MODELS["cas-register"]).check(history).status == "valid"
-    assert time.perf_counter() - start < 10.0
+    assert time.process_time() - start < 10.0

@@ -53,6 +53,7 @@ def _distinct(rng: random.Random, most: int) -> History:
             return history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("comparing", [False, True])
 @pytest.mark.parametrize("seed", range(3))
 def test_small_histories_get_the_oracles_verdict(seed: int, comparing: bool, form: str) -> None:

@@ -377,6 +377,7 @@ def test_a_malformed_value_is_an_error(broken: Did) -> None:
         WatchChecker().check(history([broken]))
 
 
+@pytest.mark.slow
 def test_a_long_history_is_checked_in_good_time() -> None:
     """50,000 events are checked in 5 s of processor time (measured: 0.3 s)."""
     items: list[Did] = []

@@ -23,6 +23,8 @@ from kingslayer.clusters.backends.simulated.storage import File
 from kingslayer.errors import ContractError
 from kingslayer.harness.signals.interrupt import run
 
+pytestmark = pytest.mark.usefixtures("one_collection")
+
 ECHO = """
 import asyncio
 
@@ -290,8 +292,9 @@ def test_a_program_keeps_its_handlers_and_classes_to_itself(tmp_path: Path) -> N
     assert "__simulated__" not in sys.modules
 
 
-def test_a_run_frees_its_garbage(tmp_path: Path) -> None:
+def test_a_run_frees_its_garbage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a search would need more memory with each seed."""
+    monkeypatch.setattr("kingslayer.clusters.backends.simulated.loop.gc", gc)
     before = gc.get_stats()[-1]["collections"]
     on_nodes(tmp_path, lambda _: asyncio.sleep(0))
     assert gc.get_stats()[-1]["collections"] > before

@@ -15,6 +15,8 @@ import pytest
 
 from tests.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 UNCOMPILED = """
 import sys
 from kingslayer.plain_kernel import plain

@@ -17,6 +17,8 @@ from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.signals.interrupt import run
 
+pytestmark = pytest.mark.usefixtures("one_collection")
+
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[object]]
 InProgram = Callable[[Coroutine[Any, Any, Any]], Any]
 Connect = Callable[["Noting", Talk], list[Any]]

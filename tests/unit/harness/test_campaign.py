@@ -19,6 +19,8 @@ from kingslayer.harness.batch.campaign import Row
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.verdict import Anomaly, OpCounts, Summary
 
+pytestmark = pytest.mark.slow
+
 COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")
 BASE = {"seed": 4, "time_limit": 0.5}
 

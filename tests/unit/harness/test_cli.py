@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -25,7 +24,6 @@ from kingslayer.verdict import Summary
 from kingslayer.workloads import WORKLOADS
 
 COMMAND = Path(sys.executable).with_name("kingslayer")
-HELP_S = 3.0
 """Far above the target of 0.2 s, which benchmarks/startup.py measures: this bound holds on a busy machine."""
 
 
@@ -304,13 +302,11 @@ def test_the_version(kingslayer: Kingslayer) -> None:
     assert "kingslayer" in kingslayer("--version").out
 
 
-def test_help_is_quick_and_light() -> None:
-    """--help imports nothing heavy."""
+def test_help_is_light() -> None:
+    """--help imports nothing heavy; benchmarks/startup.py tells how quick it is."""
     code = "import sys\nfrom kingslayer.harness.cli.main import main\n"
     code += "sys.argv[1:] = ['--help']\ntry: main()\nfinally: print(*sys.modules)"
-    start = time.monotonic()
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
-    assert time.monotonic() - start < HELP_S
     modules = set(done.stdout.splitlines()[-1].split())
     assert "click" in modules
     assert not modules & {"numpy", "rich", "docker", "plotly", "grpc", "jinja2", "pytest"}

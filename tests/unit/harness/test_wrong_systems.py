@@ -19,6 +19,8 @@ from tests.unit.harness import rude_system, virtual_runs, wrong_systems
 from tests.unit.harness.silent import Silent
 from tests.virtual_time import run
 
+pytestmark = pytest.mark.slow
+
 TYPES = "return a value with the type with which it was written"
 HERE = "tests.unit.harness.wrong_systems"
 

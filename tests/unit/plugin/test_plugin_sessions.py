@@ -16,6 +16,8 @@ import pytest
 # Inner sessions run in this process. They must find numpy loaded already, because it can be loaded only once.
 from kingslayer.reports import html  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "-Werror")

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 STALE = """{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}
 {:process 0 :type :invoke :f :write :value 2}{:process 0 :type :ok :f :write :value 2}
 {:process 1 :type :invoke :f :read}{:process 1 :type :ok :f :read :value 1}"""
