@@ -17,6 +17,7 @@ import ctypes
 import errno
 import json
 import os
+import re
 import select
 import signal
 import sys
@@ -44,6 +45,8 @@ RESTARTS = {NO_SYSCALL - 511: 0, NO_SYSCALL - 512: 0, NO_SYSCALL - 513: 0, NO_SY
 NEVER_WAIT = frozenset((14, 15, GETPID, 96, 131, 186, 201, 228, 234))
 """rt_sigprocmask, rt_sigreturn, getpid, gettimeofday, sigaltstack, gettid, time, clock_gettime and tgkill."""
 SYSCALL_CODE = b"\x0f\x05"
+FLAGS_CODE = re.compile(rb"\x66?[\x40-\x4f]?[\x9c\x9d]")
+"""pushf and popf. Go has them where it preempts a goroutine."""
 RED_ZONE_BYTES = 128
 FRAME_BYTES = 32 << 10  # of a stack, above its pointer; a signal handler's frame is in there
 
@@ -117,9 +120,10 @@ class Stopped:
         os.close(self.memory)
         for tid, number in self.signals:
             LIBC.syscall(self.architecture.tgkill, self.pid, tid, number)
-        for tid in self.tids:
-            with contextlib.suppress(OSError):
-                ptrace(DETACH, tid)
+        with _no_alarm():  # only DETACH takes a thread out of single steps
+            for tid in self.tids:
+                with contextlib.suppress(OSError):
+                    ptrace(DETACH, tid)
 
     def _stop(self) -> None:
         """Stop every thread. A running thread may start others, so look again until there are no new ones."""
@@ -176,15 +180,18 @@ class Stopped:
 
         It stops short of a system call that may wait: all other threads are stopped, so nothing might wake it. Only a
         stopped thread can be detached, and one that is left in a step dies of SIGTRAP. So no alarm interrupts a step.
+
+        It also stops short of pushf and popf. They would save or keep the processor's flag for single steps, and the
+        process would die of SIGTRAP after it was detached.
         """
         for _ in range(STEPS_MAX):
-            if done(tid) or self._may_wait(tid):
+            if done(tid) or self._may_wait(tid) or self._touches_flags(tid):
                 return
-            try:
-                signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+            with _no_alarm():
                 self._go_on(tid, SINGLESTEP, signal.SIGTRAP)
-            finally:
-                signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
+
+    def _touches_flags(self, tid: int) -> bool:
+        return bool(FLAGS_CODE.match(os.pread(self.memory, 3, self.registers(tid)[self.architecture.pc])))
 
     def _may_wait(self, tid: int) -> bool:
         """Return whether the thread's next step begins or resumes a system call that may wait."""
@@ -268,6 +275,16 @@ class Stopped:
         if any(each.to_bytes(8, sys.byteorder)[2:] in stack for each in (start, end)):  # all but the last 16 bits
             found += memoryview(stack[: len(stack) & ~7]).cast("Q")
         return [place for place in found if start <= place < end]
+
+
+@contextlib.contextmanager
+def _no_alarm() -> Iterator[None]:
+    """Put off the alarm of `limit` until the end of the `with` block."""
+    try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
 
 
 def _ended(pid: int, tid: int) -> bool:

@@ -104,8 +104,9 @@ def read_until(image: Image, pid: int, last: int) -> None:
 
 def test_a_reader_killed_at_any_step_harms_nobody(start: Start) -> None:
     """If the agent is killed at any step of a reading, the thread that ran for it goes on as before."""
-    server = start(["python3", "-c", "import select; print('up', flush=True); select.epoll().poll(3); print('done')"])
-    image, began = Image.own(), time.monotonic()
+    waits = "import select; e = select.epoll(); e.register(0, select.EPOLLIN); print('up', flush=True); "
+    waits += "print(len(e.poll()))"
+    server, image = start(["python3", "-c", waits]), Image.own()
     for last in itertools.count():
         child = os.fork()
         if not child:
@@ -120,9 +121,7 @@ def test_a_reader_killed_at_any_step_harms_nobody(start: Start) -> None:
             break
         assert status == signal.SIGKILL
     assert last > 8
-    assert server.process.stdout is not None
-    assert server.process.stdout.readline() == "done\n"
-    assert 2.9 < time.monotonic() - began + 0.1 < 4.5
+    assert server.tells() == [1], "its wait ends with the event, and not before"
 
 
 def test_the_patch_of_another_version_is_undone(busy: Server) -> None:
@@ -206,3 +205,32 @@ def test_a_thread_that_cannot_stop_is_left_alone(start: Start, monkeypatch: pyte
     children = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()
     for child in children:
         os.kill(int(child), signal.SIGKILL)
+
+
+SAVES_FLAGS = """
+import ctypes, mmap, sys, threading
+code = mmap.mmap(-1, 4096, prot=mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
+rounds = ctypes.c_uint32.from_buffer(code, 2048)
+code.write(bytes.fromhex("9c ff05f9070000 9d ebf6"))  # for ever: pushf; count a round; popf
+threading.Thread(target=ctypes.CFUNCTYPE(None)(ctypes.addressof(rounds) - 2048), daemon=True).start()
+while not rounds.value: pass
+print("up", flush=True)
+for _ in sys.stdin:
+    before = rounds.value
+    while (rounds.value - before) % 2**32 < 10: pass
+    print(1, flush=True)
+"""
+
+
+def test_a_thread_that_saves_its_flags_survives_single_steps(start: Start) -> None:
+    """It does not get the flag for single steps back later, as a goroutine would after its preemption."""
+    server = start([sys.executable, "-c", SAVES_FLAGS])
+
+    def step_all() -> None:
+        with ptrace.Stopped(server.pid, X86_64) as stopped:
+            for tid in set(stopped.tids) - {server.pid}:
+                steps = itertools.count()
+                stopped.step(tid, lambda _, steps=steps: next(steps) == 9)
+
+    ptrace.in_child(step_all)
+    assert server.tells() == [1]
