@@ -56,7 +56,7 @@ slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simu
 
 # These tests measure time, so nothing that keeps a processor busy runs beside them.
 integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (7 minutes)
-	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 3) -m 'not long' tests/integration
+	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2 + 1) -m 'not long' tests/integration
 
 long: .venv/.kernels  ## the tests that CI leaves out: more versions, containers and Patroni (15 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m long --ignore tests/pages/test_browser.py

@@ -5,10 +5,10 @@
 mutmut makes the mistakes, as [tool.mutmut] in pyproject.toml says. Prints those that no test notices, and exits with 1
 if there are any. To try one function again: mutmut run '*FUNCTION*'.
 
-It covers the checkers of leases, locks, elections and liveness, the judge, the recorder, and two modules of the agent.
-It leaves out all other checkers, among them linearizability, transactions, watches and tasks. The first two decide in
-compiled kernels, which mutmut cannot change. All four are compared with brute-force oracles instead, and
-unit/checkers/test_forward_mutations.py breaks the search for a linearization on purpose.
+It covers checkers/leases, the checker of liveness, the judge, the recorder, stalls, and two modules of the agent.
+It leaves out all other checkers, among them linearizability, transactions, elections, watches and tasks. The first two
+decide in compiled kernels, which mutmut cannot change. All five are compared with brute-force oracles instead,
+and unit/checkers/test_forward_mutations.py breaks the search for a linearization on purpose.
 """
 
 from __future__ import annotations
