@@ -109,6 +109,7 @@ def levels(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
         narrow(monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*REGISTERS, *OBJECTS])
 @pytest.mark.usefixtures("levels")
 def test_small_histories_get_the_oracles_verdict(name: str, request: pytest.FixtureRequest) -> None:
