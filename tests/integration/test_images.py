@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.clusters.packages import images
-from kingslayer.clusters.packages.debian import Packages
+from kingslayer.clusters.packages import debian, images
+from kingslayer.clusters.packages.debian import KEYRING, Packages, find_mirror
+from kingslayer.clusters.packages.unpack import unpack
 from kingslayer.errors import ClusterError
 
 pytestmark = pytest.mark.docker
@@ -66,3 +67,30 @@ def test_a_mirror_that_does_not_answer_is_an_error_and_no_image(
     assert "mirror" in raised.value.hint
     assert identity(images.node_tag()) == ""
     assert [path.name for path in (tmp_path / "cache/kingslayer/node-image").iterdir()] == ["lock"]
+
+
+@pytest.mark.long
+@pytest.mark.skipif(find_mirror() is None, reason="the stand-in for Debian's image is made from this host's mirror")
+def test_a_host_without_debians_sources_uses_debians_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The apt in the image downloads the package and checks its signature. The host unpacks it without dpkg."""
+    mirror, name = find_mirror(), f"kingslayer-test-debian:{os.getpid()}"
+    assert mirror
+    sources = tmp_path / "image/files/etc/apt/sources.list.d/debian.sources"
+    sources.parent.mkdir(parents=True)
+    sources.write_text(f"Types: deb\nURIs: {mirror.uri}\nSuites: bookworm\nComponents: main\nSigned-By: {KEYRING}\n")
+    for folder in ("parts", "download"):
+        (tmp_path / folder).mkdir()
+    base = Packages("bookworm", ["apt", "coreutils", "dash", "dpkg", "grep", "mawk", "sed", "diffutils", "findutils"])
+    for package in base.fetch_all(tmp_path / "parts"):
+        unpack(package, tmp_path / "image/files")
+    (tmp_path / "image/files/usr/bin/awk").symlink_to("mawk")
+    (tmp_path / "image/files/tmp").mkdir(exist_ok=True)
+    files = subprocess.check_output(["tar", "-c", "-C", tmp_path / "image/files", "."])
+    subprocess.run(["docker", "import", "-", name], input=files, check=True, capture_output=True)
+    monkeypatch.setattr(debian, "base_image", lambda: name)
+    try:
+        (package,) = Packages("trixie", ["nats-server"], tmp_path / "no apt").fetch(tmp_path / "download")
+    finally:
+        subprocess.run(["docker", "image", "rm", name], check=True, capture_output=True)
+    unpack(package, tmp_path / "files")
+    assert "2.10.27" in subprocess.check_output([tmp_path / "files/usr/sbin/nats-server", "--version"], text=True)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kingslayer.clusters.packages.debian import Packages
+from kingslayer.clusters.packages.debian import Packages, find_mirror
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Conda, Source
+from kingslayer.clusters.packages.sources import Conda, Source, conda_client
 from kingslayer.clusters.systems.shared.builds import Program
 
 _PACKAGES: Final = (
@@ -21,6 +21,11 @@ SOURCES: Final[Mapping[str, Sequence[Source]]] = {"7.0.15": [Packages("bookworm"
 VERSIONS: Final = tuple(SOURCES)
 OLDEST: Final = "6.2"
 PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
+
+
+def default_version() -> str:
+    """Return the tested version. A host without Debian's apt gets the nearest one that conda-forge has, if it can."""
+    return "7.0.12" if conda_client() and not find_mirror() else VERSIONS[-1]
 
 
 def sources(version: str) -> list[Source]:

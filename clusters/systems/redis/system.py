@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, ClassVar, Final
 
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, default_version, install
 from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.protocols import Node, NodeStatus
@@ -44,6 +44,7 @@ class Redis(UpgradeSystem):
     versions = VERSIONS
     oldest = OLDEST
     program = PROGRAM
+    default_version = staticmethod(default_version)
     options: ClassVar = {"fsync": ("off", "on"), "settings": SETTINGS}
     tunable: ClassVar = {"hz": (10, 100), "repl-backlog-size": ("16kb", "1mb"), "repl-diskless-sync": ("yes", "no")}
     clients: ClassVar = {"register": "RedisRegister", "lock": "RedisLock"}

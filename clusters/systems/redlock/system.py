@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import ClassVar, Final
 
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, default_version, install
 from kingslayer.clusters.systems.redis.system import PORT, ask, version_of
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import InternalError
@@ -25,6 +25,7 @@ class Redlock(UpgradeSystem):
     versions = VERSIONS
     oldest = OLDEST
     program = PROGRAM
+    default_version = staticmethod(default_version)
     clients: ClassVar = {"lock": "RedlockLock"}
     port = PORT
     extra = "redis"

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -62,12 +63,13 @@ class Program:
     version: str = VERSION
 
     def binary(self, name: str) -> Build:
-        """Return the build in a file.
+        """Return the build in a file, which may also be a command on the PATH.
 
         Raises:
             UsageError: it is missing, does not start, or is another program.
         """
-        installed, file = self.from_file(Path(name).expanduser())
+        path = Path(os.path.expanduser(name))
+        installed, file = self.from_file(path if path.exists() else Path(shutil.which(name) or path))
         digest = sha256(file)
         told = _ask_here(name, digest, (*installed.command, *self.question), tuple(installed.environment.items()))
         return Build("binary", name, digest, self._version(name, told), installed)

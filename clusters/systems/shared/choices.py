@@ -18,19 +18,19 @@ def numbers(version: str) -> tuple[int, ...]:
 
 
 def choose_release(version: str, versions: Sequence[str], oldest: str, system: str) -> str:
-    """Return the version of a server that was asked for; the newest known one for "".
+    """Return the version of a server that was asked for, if there may be such a release.
 
     Args:
         version: what the user typed, or what a build has told.
-        versions: the known versions, the newest last.
+        versions: the tested versions.
         oldest: every release from this one on is accepted, too; "" accepts none.
         system: its name, for the message.
 
     Raises:
         UsageError: it is no version, or too old.
     """
-    if not version or version in versions:
-        return version or versions[-1]
+    if version in versions:
+        return version
     others = f", give the full number of any release from {oldest} on" if oldest else ""
     hint = f"choose one of {', '.join(versions)}{others}, or test your own build with --binary FILE or --image NAME"
     if not (oldest and re.fullmatch(VERSION, version)):

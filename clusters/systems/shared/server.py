@@ -61,7 +61,7 @@ class ServerSystem(ABC):
         commands: by node name, the command line of its server; `boot` sets them.
 
     Args:
-        version: a release; "" is the newest of `versions`, or that of the build.
+        version: a release; "" is the default, or that of the build.
         options: the options of the run; those of the workload are ignored. `binary` or `image` names a build.
 
     Raises:
@@ -86,9 +86,8 @@ class ServerSystem(ABC):
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
         self.build = self._find_build(version, options)
         self.builds = {self.build.kind: self.build.digest} if self.build else {}
-        self.version = choose_release(
-            self.build.version if self.build else version, self.versions, self.oldest, self.title
-        )
+        wanted = self.build.version if self.build else version or self.default_version()
+        self.version = choose_release(wanted, self.versions, self.oldest, self.title)
         if self.build:
             self.backends = [name for name in self.backends if name != "simulated"]
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
@@ -98,6 +97,10 @@ class ServerSystem(ABC):
         self.facets: dict[str, FacetFactory] = {facet: partial(self._facet, facet) for facet in self.clients}
         self.nodes: Sequence[Node] = ()
         self.commands: dict[str, Sequence[str]] = {}
+
+    def default_version(self) -> str:
+        """Return the version for a user who names none."""
+        return self.versions[-1]
 
     def _find_build(self, version: str, options: Mapping[str, Any]) -> Build | None:
         binary, image = options.get("binary"), options.get("image")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from kingslayer.clusters.systems.redis import Redis, system
+from kingslayer.clusters.systems.redis import Redis, install, system
 from kingslayer.clusters.systems.redlock import Redlock
 from kingslayer.errors import InternalError, UsageError
 from kingslayer.protocols import HasStatus, NodeStatus, System
@@ -25,10 +25,22 @@ class Node(NamedTuple):
 @pytest.mark.parametrize("make", [Redis, Redlock])
 def test_they_are_systems_and_refuse_what_they_do_not_know(make: type[Redis] | type[Redlock]) -> None:
     """Unknown versions are refused before anything starts."""
-    made: System = make()
+    made: System = make("7.0.15")
     assert made.version == "7.0.15"
     with pytest.raises(UsageError, match=r"9\.9"):
         make("9.9")
+
+
+@pytest.mark.parametrize(
+    ("has_debian", "has_conda", "version"), [(True, True, "7.0.15"), (False, False, "7.0.15"), (False, True, "7.0.12")]
+)
+def test_the_default_version_is_one_that_this_host_can_get(
+    has_debian: bool, has_conda: bool, version: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Debian and conda-forge have no version in common."""
+    monkeypatch.setattr(install, "find_mirror", lambda: has_debian)
+    monkeypatch.setattr(install, "conda_client", lambda: has_conda)
+    assert (Redis().version, Redlock().version) == (version, version)
 
 
 def test_redis_py_is_loaded_only_by_who_talks_to_redis() -> None:
