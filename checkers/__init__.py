@@ -18,32 +18,35 @@ from kingslayer.checkers.models import MODELS, Model, ModelOp, model, nondetermi
 from kingslayer.checkers.objects.append import Append
 from kingslayer.checkers.objects.counter import Counter, CounterBounds
 from kingslayer.checkers.objects.fifo_queue import FifoQueue, UnorderedQueue
-from kingslayer.checkers.objects.full_set import FullSet
+from kingslayer.checkers.objects.full_set import FinalSet, FullSet
 from kingslayer.checkers.objects.growing_set import GrowingSet
+from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.checkers.objects.kv import KeyValue
 from kingslayer.checkers.objects.mutex import Mutex
 from kingslayer.checkers.objects.owner_mutex import FencedMutex, OwnerMutex
 from kingslayer.checkers.objects.priority_queue import PriorityQueue
 from kingslayer.checkers.objects.stack import Stack
+from kingslayer.checkers.objects.total_queue import TotalQueue
 from kingslayer.checkers.objects.unique_ids import GrowingIds, UniqueIds
+from kingslayer.checkers.transactions.bank import Bank
 from kingslayer.checkers.transactions.checker import ListAppend, RwRegister
-from kingslayer.checkers.transactions.invariants import Bank, LongFork
 from kingslayer.checkers.transactions.keyspace import Keyspace
+from kingslayer.checkers.transactions.long_fork import LongFork
 from kingslayer.errors import UsageError
 from kingslayer.protocols import Checker
 
 _NEAR_LINEAR: Final[Mapping[str, Callable[..., Checker]]] = {
     each.model: each
     for each in (
-        *(Mutex, OwnerMutex, FencedMutex, GrowingSet, FullSet, Append, FifoQueue),
-        *(UnorderedQueue, PriorityQueue, Stack, KeyValue),
+        *(Mutex, OwnerMutex, FencedMutex, GrowingSet, FullSet, FinalSet, Append, FifoQueue),
+        *(UnorderedQueue, TotalQueue, PriorityQueue, Stack, KeyValue),
         *(UniqueIds, GrowingIds, Counter, CounterBounds),
     )
 }
 """By the model's name: the checkers that need no search, or hardly ever."""
 
 TRANSACTIONS: Final[Mapping[str, Callable[..., Checker]]] = {
-    each.model: each for each in (ListAppend, RwRegister, Bank, LongFork, Keyspace)
+    each.model: each for each in (ListAppend, RwRegister, Bank, LongFork, Keyspace, Kafka)
 }
 """The same for transactions over several keys."""
 
@@ -56,8 +59,8 @@ def checker_for(name: str, **limits: Any) -> Checker:
 
     Args:
         name: the model, one of MODEL_NAMES. "semaphore:3" is a semaphore with three permits.
-        limits: time_limit_s, max_configurations and clock; see Linearizable. Transactions have only `consistency` and
-            `is_complete`; see ListAppend.
+        limits: time_limit_s, max_configurations and clock; see Linearizable. Transactions have options of their
+            own; see ListAppend and Bank.
 
     Raises:
         UsageError: no model or level has that name.

@@ -19,7 +19,7 @@ from msgspec import UNSET
 from kingslayer import checkers
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
-from kingslayer.checkers.transactions.levels import STRONGEST, Edge, level
+from kingslayer.checkers.transactions.levels import needs_real_time
 from kingslayer.config import RunRecord
 from kingslayer.errors import HistoryError, UsageError
 from kingslayer.formats import detect
@@ -38,6 +38,8 @@ from kingslayer.text_files import STANDARD_INPUT
 from kingslayer.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
+_WITH_INITIAL: Final = ("list-append", "rw-register", "long-fork")
+"""The checkers of these models take the initial value themselves."""
 _MISSING: Final = ("comments", "sequential")
 """Models of elle-cli that kingslayer lacks."""
 
@@ -54,6 +56,7 @@ def check(
     form: str = detect.AUTO,
     choices: detect.Choices = detect.NO_CHOICES,
     consistency: str = "",
+    **options: Any,
 ) -> tuple[Summary, History]:
     """Check the folder of a run, or a history file.
 
@@ -64,7 +67,8 @@ def check(
         warn: receives defects of the file. By default each is a HistoryWarning.
         form: name of the file's format.
         choices: how to interpret the file.
-        consistency: the level of isolation that transactions must keep; "" takes the strongest one.
+        consistency: the levels of isolation that transactions must keep, with commas; "" takes the strongest one.
+        options: further arguments of the model's checker; see Bank.
 
     Returns:
         The verdict, and the history.
@@ -76,17 +80,17 @@ def check(
     path = Path(path)
     if not path.exists() and path != STANDARD_INPUT:
         raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
-    limits = _limits(model, time_limit_s, consistency)
+    path = _history_or_run(path)
+    limits = _limits(model, time_limit_s, consistency) | options
     if model:
         _known(model, **limits)  # report a wrong name before reading a long file
-    path = _history_or_run(path)
     folder = RunFolder(path) if path.is_dir() else None
     start = time.perf_counter()
     if folder and choices != detect.NO_CHOICES:
         raise UsageError(f"{path}: the options for files do not apply to a run", "remove them")
     choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
-    if model in checkers.TRANSACTIONS and not folder:
-        choices = replace(choices, keyed=choices.keyed or False, nil_is_a_value=True)
+    if not folder:
+        choices, limits = _for_files(model, choices, limits)
     source = load_run(path, warn) if folder else load(path, warn, form, choices)
     parse_s = time.perf_counter() - start
     if folder is None and not len(source.history.columns):
@@ -112,9 +116,22 @@ def check(
         and (reason := unread(source.history))
     ):
         summary = msgspec.structs.replace(summary, verdict="unknown", proved=(), reasons=(reason, *summary.reasons))
-    if folder is None and choices.initial is UNSET:
+    if folder is None and choices.initial is UNSET and "initial" not in limits:
         summary = _with_hint(summary, source.history, model or source.model)
     return summary, source.history
+
+
+def _for_files(model: str, choices: detect.Choices, limits: dict[str, Any]) -> tuple[detect.Choices, dict[str, Any]]:
+    """Return how to read a file for a model, and the arguments of its checker."""
+    if model in checkers.TRANSACTIONS:
+        choices = replace(choices, keyed=choices.keyed or False, nil_is_a_value=True)
+    if model in ("set-full", "set-final"):
+        choices = replace(choices, nil_is_a_value=True)
+    if model in _WITH_INITIAL and choices.initial is not UNSET:
+        return replace(choices, initial=UNSET), limits | {"initial": choices.initial}
+    if model == "bank":  # as in Jepsen; the workload of runs overdraws accounts
+        return choices, {"allow_negative_balances": False} | limits
+    return choices, limits
 
 
 def _history_or_run(path: Path) -> Path:
@@ -127,7 +144,7 @@ def _needs_real_time(model: str, consistency: str) -> bool:
     """Return whether a check depends on which operations overlap."""
     if model in ("bank", "long-fork"):
         return False
-    return model not in ("list-append", "rw-register") or Edge.REALTIME in level(consistency or STRONGEST).order
+    return model not in ("list-append", "rw-register") or needs_real_time(consistency)
 
 
 def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[str, Any]:
@@ -140,6 +157,9 @@ def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[st
 
 def _with_hint(summary: Summary, history: History, model: str) -> Summary:
     """Add a hint to --initial if what was read but never written may be the initial value."""
+    if model in _WITH_INITIAL and any(each.kind == "value never written" for each in summary.anomalies):
+        hint = "if every key held that value before the first transaction, say so: --initial JSON"
+        return msgspec.structs.replace(summary, reasons=(hint, *summary.reasons))
     answers = [(each, _only_answer(history, each)) for each in summary.anomalies if model in CREATED]
     alone = [(each, row) for each, row in answers if row is not None]
     rows = [row for _, row in alone]

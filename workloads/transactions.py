@@ -81,7 +81,7 @@ class TxnAppendWorkload:
 
     def checkers(self) -> Sequence[Checker]:
         """Check the isolation, and that transactions succeed in the end."""
-        return (checker_for(self.model, consistency=self._consistency, is_complete=True), Liveness((TXN,), STUCK_S))
+        return (checker_for(self.model, consistency=self._consistency), Liveness((TXN,), STUCK_S))
 
     def _transaction(self, random: Random) -> Call:
         parts = []

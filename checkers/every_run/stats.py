@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from itertools import islice
-from typing import Any, Final
+from typing import Final, SupportsInt
 
 import numpy as np
 
-from kingslayer.history import OK, History
-from kingslayer.op import GIVES, Op
+from kingslayer.history import FAIL, OK, History
+from kingslayer.op import GIVES, INITIAL
 from kingslayer.verdict import OpCounts, Verdict
 
 OK_MIN: Final = 10
+_WRITES: Final = ("w", "write", "append", "put", "delete", "send")
 ERRORS_MAX: Final = 10_000
 """So many operations are searched for the most frequent error."""
 
@@ -31,24 +32,33 @@ def op_table(history: History) -> dict[str, OpCounts]:
 def unread(history: History) -> str:
     """Return why the successes of a history say nothing about the data: nobody read it. Empty if they say something."""
     columns = history.columns
-    succeeded = columns.outcome == OK
-    asks = [code for code, f in enumerate(columns.fs) if f not in (*GIVES, "txn")]
-    if not succeeded.any() or np.any(np.isin(columns.f[succeeded], asks)) or _reads_in_transactions(history):
-        return ""
-    names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[succeeded] == code))
-    return f"only {names} operations succeeded, and none that reads: nothing is known of what became of the values"
+    rows = np.flatnonzero((columns.outcome == OK) & (columns.process != INITIAL))
+    may_read = rows[~np.isin(columns.f[rows], [code for code, f in enumerate(columns.fs) if f in GIVES])]
+    by_end = may_read[np.argsort(-columns.complete[may_read])]
+    last = next((row for row in by_end if not all(_writes(history, row))), None)
+    if last is None:
+        names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[rows] == code))
+        reason = (
+            f"only {names} operations succeeded, and none that reads: nothing is known of what became of the values"
+        )
+        return reason if len(rows) else ""
+    writers = [code for code, f in enumerate(columns.fs) if f in (*GIVES, "txn", "cas")]
+    may_write = np.flatnonzero((columns.outcome != FAIL) & np.isin(columns.f, writers) & (columns.process != INITIAL))
+    first = next((row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None)
+    if first is not None and columns.invoke[first] > columns.complete[last]:
+        return "every read had ended before the first write began: nothing is known of what became of the values"
+    return ""
 
 
-def _reads_in_transactions(history: History) -> bool:
-    """Return whether a transaction succeeded that has another part than a write, such as ["w", "x", 1]."""
-    if "txn" not in history.columns.fs:
-        return False
-    parts = (part for operation in history.operations(["txn"]) if operation.answer for part in _parts(operation.answer))
-    return any(not (isinstance(part, list) and part and str(part[0]).lstrip(":") in ("w", "write")) for part in parts)
-
-
-def _parts(answer: Op) -> list[Any]:
-    return answer.value if isinstance(answer.value, list) else [answer.value]
+def _writes(history: History, row: SupportsInt) -> list[bool]:
+    """Return for each part of a transaction whether it only writes, as ["w", "x", 1] does. Others are one part."""
+    operation = history.operation(int(row))
+    asked = operation.invocation
+    parts = (operation.answer or asked).value if asked.f == "txn" else None
+    parts = asked.value if isinstance(parts, dict) else parts  # a key space answers with a revision
+    if not isinstance(parts, list | tuple):
+        return [False]
+    return [isinstance(part, list | tuple) and bool(part) and str(part[0]).lstrip(":") in _WRITES for part in parts]
 
 
 class Stats:

@@ -4,22 +4,33 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import pairwise
-from typing import Any, NamedTuple
+from operator import index
+from typing import Any, Final, NamedTuple
 
+from kingslayer.checkers.edn_maps import as_dict
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.words import show
 from kingslayer.history import History, Operation
 from kingslayer.op import freeze
 from kingslayer.verdict import Verdict
+
+_FS: Final = ("send", "poll", "txn")
+_FORM: Final = (
+    'is no list of parts such as ["send", key, [offset, message]] and ["poll", {key: [[offset, message], …]}]'
+)
 
 
 class Kafka:
     """Each key is a log that only grows. Offsets may have gaps.
 
     Operations: `send` of a message to a key returns {"offset": 3}; no message is sent to a key twice. `poll` returns
-    {"msgs": {key: [[offset, message], …]}, "from": {key: offset}}, where "from" is what the client asked for.
+    {"msgs": {key: [[offset, message], …]}, "from": {key: offset}}, where "from" is what the client asked for. Jepsen
+    and Maelstrom write lists of parts instead, such as [["send", key, [offset, message]], ["poll", {key: pairs}]].
+    There a poll goes on where the last one of its process ended, unless the process has done anything else but send
+    since, or has ever subscribed.
 
     Detects:
 
@@ -29,24 +40,36 @@ class Kafka:
     - "message skipped": a poll passes over an offset that has a message.
 
     Cannot detect: wrong committed offsets. A poll from 0 may begin later, if other polls show the messages before.
-    Maelstrom allows both. If no poll reaches a confirmed message, the verdict is unknown: it may still come.
+    Maelstrom allows both. The isolation of Kafka's transactions is not checked.
+    If no poll reaches a confirmed message, the verdict is unknown: it may still come.
 
     Cost: O(n log n) in the messages that were sent and polled.
 
     Why it is sound: it uses only offsets that the nodes themselves named in answers, and no times.
     """
 
-    name = "kafka"
+    name = model = "kafka"
+
+    def __init__(self, consistency: str = "", **_: object) -> None:
+        refuse_levels(self.model, consistency)
 
     def check(self, history: History) -> Verdict:
-        """Judge each log by itself."""
+        """Judge each log by itself.
+
+        Raises:
+            HistoryError: a send or a poll has another form.
+        """
         logs: dict[str, _Log] = defaultdict(_Log)
-        for op in history.operations(["send", "poll"]):
-            if op.invocation.f == "send":
-                logs[op.invocation.key].add_send(op)
-            elif op.answer:
-                for key, pairs in op.answer.value["msgs"].items():
-                    logs[key].add_poll(op, op.answer.value["from"].get(key, 0), pairs)
+        subscribers = {op.who for op in history.operations(["subscribe"])}
+        positions: dict[str, dict[str, int]] = defaultdict(dict)  # by process and key
+        for op in history.operations():
+            if op.who in subscribers or op.invocation.f not in _FS or not (op.answer or op.invocation.f == "send"):
+                positions[op.who].clear()
+            try:
+                _take(op, logs, positions[op.who])
+            except (AttributeError, KeyError, TypeError, ValueError):
+                event = op.answer or op.invocation
+                raise history.malformed(event, f"{show(event.value)} {_FORM}") from None
         findings = [finding._replace(key=key) for key, log in logs.items() for finding in log.findings()]
         unseen = [(key, each) for key, log in logs.items() for each in log.confirmed if each.offset not in log.polled]
         if findings or (not unseen and any(log.confirmed for log in logs.values())):
@@ -59,16 +82,41 @@ class Kafka:
         return Verdict(status="unknown", engine="offsets", reasons=(reason,))
 
 
+def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) -> None:
+    """Add an operation to the logs. `positions` has the offsets from which its process polls, where they are known."""
+    asked, answer = op.invocation, op.answer
+    if asked.f not in _FS:
+        return
+    if asked.f == "send" and asked.key is not None:
+        logs[asked.key].add_send(op, asked.value, answer.value["offset"] if answer else None)
+    elif answer and isinstance(answer.value, dict):
+        for key, pairs in answer.value["msgs"].items():
+            logs[key].add_poll(op, answer.value["from"].get(key, 0), pairs)
+    elif answer or asked.f != "poll":
+        for f, *rest in (answer or asked).value:
+            if f.lstrip(":") == "send":
+                key, sent = rest
+                offset, message = sent if answer and isinstance(sent, list | tuple) else (None, sent)
+                logs[str(key)].add_send(op, message, offset)
+            elif f.lstrip(":") != "poll":
+                raise ValueError(f)
+            elif answer and rest and rest[0]:
+                for key, pairs in as_dict(rest[0]).items():  # type: ignore[union-attr]
+                    logs[key].add_poll(op, positions.get(key), pairs)
+                    if pairs:
+                        positions[key] = pairs[-1][0] + 1
+
+
 class _Entry(NamedTuple):
     """The answer to `op` says that a message has an offset."""
 
     offset: int
     message: Any
     op: Operation
+    did: str
 
     def __str__(self) -> str:
-        did = "stored" if self.op.invocation.f == "send" else "polled"
-        return f"{self.op.who} {did} the message {show(self.message)} at offset {self.offset}"
+        return f"{self.op.who} {self.did} the message {show(self.message)} at offset {self.offset}"
 
 
 class _Log:
@@ -80,14 +128,15 @@ class _Log:
         self._sends: dict[Any, Operation] = {}
         self._polls: list[tuple[int, list[_Entry]]] = []
 
-    def add_send(self, op: Operation) -> None:
-        self._sends[freeze(op.invocation.value)] = op
-        if op.answer:
-            self.confirmed.append(_Entry(op.answer.value["offset"], op.invocation.value, op))
+    def add_send(self, op: Operation, message: Any, offset: int | None) -> None:
+        if op.outcome != "fail" or freeze(message) not in self._sends:
+            self._sends[freeze(message)] = op
+        if offset is not None:
+            self.confirmed.append(_Entry(index(offset), message, op, "stored"))
 
-    def add_poll(self, op: Operation, start: int, pairs: list[Any]) -> None:
+    def add_poll(self, op: Operation, start: int | None, pairs: list[Any]) -> None:
         if pairs:
-            self._polls.append((start, [_Entry(offset, message, op) for offset, message in pairs]))
+            self._polls.append((start or 0, [_Entry(index(at), message, op, "polled") for at, message in pairs]))
             self.polled.update(offset for offset, _ in pairs)
 
     def findings(self) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import islice
 from typing import Any, ClassVar, Final
@@ -51,6 +51,7 @@ class Object:
         rows: int64[n], rows in History.columns.
         invoke, ret: int64[n], rows in History.events. `ret` is NEVER_COMPLETES for an unknown outcome.
         model: of the object; None if it has none.
+        all_rows: `rows`, and those of the operations that failed.
     """
 
     history: History
@@ -59,6 +60,7 @@ class Object:
     invoke: Rows
     ret: Rows
     model: Model | None = None
+    all_rows: Rows = field(default_factory=lambda: np.empty(0, np.int64))
 
     @cached_property
     def asked(self) -> Rows:
@@ -88,6 +90,15 @@ class Object:
         if certain is not None:
             chosen &= (self.ret != NEVER_COMPLETES) == certain
         return np.flatnonzero(chosen)
+
+    def tried(self, f: str) -> set[Any]:
+        """Return the arguments of all operations with a name, also of those that failed; see `name_of`."""
+        columns = self.history.columns
+        if f not in columns.fs:
+            return set()
+        return {
+            *map(name_of, self.values(columns.value[self.all_rows[columns.f[self.all_rows] == columns.fs.index(f)]]))
+        }
 
     def reads(self) -> Iterator[tuple[Sequence[Any], Rows]]:
         """Yield each different list that was read, with the positions of its reads, the first to return first.
@@ -246,7 +257,7 @@ def objects(history: History, model: Model | None) -> Iterator[Object]:
     for key, all_rows in history.by_key():
         rows = all_rows[columns.outcome[all_rows] != FAIL].astype(np.int64)
         ret = np.where(columns.outcome[rows] == INFO, NEVER_COMPLETES, columns.complete[rows])
-        yield Object(history, key, rows, columns.invoke[rows], ret, model)
+        yield Object(history, key, rows, columns.invoke[rows], ret, model, all_rows)
 
 
 def _only(history: History, kept: Sequence[Object]) -> History:

@@ -2,87 +2,95 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import ClassVar, Final
+import json
+import time
+from collections.abc import Sequence
+from typing import Any, ClassVar, Final
 
-from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts, key_name
-from kingslayer.checkers.transactions.graph import Step
-from kingslayer.checkers.transactions.levels import OF_LEVELS, STRONGEST, Edge, Level, Stage, level
+import numpy as np
+from msgspec.structs import replace
+
+from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
+from kingslayer.checkers.transactions.cycles import known_cycles
+from kingslayer.checkers.transactions.decision import Decision, decide
+from kingslayer.checkers.transactions.explanation import explained, ruled_out
+from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts
+from kingslayer.checkers.transactions.levels import DECIDED, READ_SKEW, STRONGEST, Level, level, names_in, stronger
 from kingslayer.checkers.transactions.lists import facts_of_lists
-from kingslayer.checkers.transactions.records import READ, Transactions, transactions_of
+from kingslayer.checkers.transactions.records import Transactions, transactions_of
 from kingslayer.checkers.transactions.registers import facts_of_registers
-from kingslayer.checkers.words import show
-from kingslayer.history import History, Operation
+from kingslayer.checkers.transactions.search import Effort
+from kingslayer.errors import UsageError
+from kingslayer.history import History
 from kingslayer.lines import without_collections
-from kingslayer.verdict import Link, Verdict
+from kingslayer.verdict import Verdict, merge
 
-_REASONS: Final = {
-    Edge.WW: "{one} wrote {key} before {other}",
-    Edge.WR: "{other} read from {key} what {one} had written",
-    Edge.RW: "{one} read {key} before {other} wrote it",
-    Edge.UPDATE: "{one} read {key} and wrote it before {other} wrote it",
-    Edge.PROCESS: "{one} came before {other} in the same process",
-    Edge.REALTIME: "{one} ended before {other} began",
-}
-_LINKS: Final = {
-    Edge.WW: "wrote {key} before",
-    Edge.WR: "wrote {key} for",
-    Edge.RW: "read {key} before the write of",
-    Edge.UPDATE: "replaced {key} before",
-    Edge.PROCESS: "was in one process before",
-    Edge.REALTIME: "ended before",
-}
-"""The same for a picture, where they stand between the two transactions."""
-_BECAUSE: Final = _REASONS | {
-    Edge.WR: "{other} saw what {one} had written to {key}",
-    Edge.RW: "{one} read {key} and did not see the {value} that {other} wrote there",
-}
-"""The same for the steps of a report."""
+EXACT_MAX: Final = 1000
+"""Up to so many transactions, the verdict is exact or unknown. Beyond that, a valid one may leave orders open."""
+TIME_LIMIT_S: Final = 60.0
+STEPS_BASE: Final = 20_000_000
+STEPS_PER_TRANSACTION: Final = 200
+"""Without a time limit, the search of a longer history gets STEPS_BASE steps, and so many for each transaction."""
+
+_ENGINE: Final = "cycles of dependencies"
 _REASONS_MAX: Final = 5
 """A verdict names so many keys that are undecided."""
-_SHOWN_MAX: Final = 8
-"""A sentence tells so many steps of a cycle."""
 
 
 class ListAppend:
     """Isolation of transactions that append to lists and read them.
 
     Each operation has the value [["append", key, element], ["r", key, list], …]. No element is appended to a list
-    twice. The lists are empty at first.
+    twice.
 
-    Detects, if the level forbids it:
+    Detects: values that nobody wrote, and if the level forbids it:
 
-    - aborted and intermediate reads (G1a, G1b), lost updates, and transactions that contradict themselves;
+    - aborted, intermediate and future reads, lost updates, and transactions that contradict themselves;
     - cycles of dependencies (G0, G1c, G-single, G-nonadjacent, G2-item), also with the order of processes or of real
-      time.
+      time, and also if every order of the writes that no read shows has such a cycle;
+    - fractured reads and violations of causality.
 
-    Cannot detect: anomalies of queries over ranges of keys, and orders that no read shows.
+    Cannot detect: anomalies of queries over ranges of keys. Some levels are checked only in part (see levels), and the
+    search of a long history may end early. The verdict then says so.
 
-    Cost: linear in the transactions and in the lengths of the lists that were read.
+    Cost: O(n log n), and linear in the lists that were read, if the order of real time nearly explains the history.
+    From snapshot isolation on, the problem is NP-complete. The levels between read-committed and that are quadratic,
+    with a small factor.
 
     Why it is sound: each dependency holds in every order that the level allows. A read shows all earlier versions of a
     list, and an append that no read shows came after the longest version that was read. A transaction of unknown
     outcome counts only if somebody saw its writes. So a cycle means that no such order exists. For snapshot isolation,
     see Cerone and Gotsman, "Analysing Snapshot Isolation" (JACM 2018): it forbids exactly the cycles in which no two
-    anti-dependencies follow each other.
+    anti-dependencies follow each other. The search gives up an order only for such a cycle.
 
     Args:
-        consistency: the name of a level; see levels.LEVELS.
-        is_complete: the history has all writes, as that of a run does. Then a "value never written" is an anomaly, too.
+        consistency: the name of a level, or of several with commas between them; see levels.LEVELS.
+        is_complete: the history has all writes. Otherwise a value that nobody wrote is no anomaly.
+        initial: what each key held at first; None: nothing.
+        time_limit_s: a search that takes longer ends as unknown; None: see EXACT_MAX.
 
     Raises:
-        UsageError: there is no such level.
+        UsageError: there is no such level, or a key cannot hold the initial value.
     """
 
     model: ClassVar[str] = "list-append"
     write: ClassVar[str] = "append"
 
-    def __init__(self, consistency: str = STRONGEST, *, is_complete: bool = False, **_: object) -> None:
+    def __init__(
+        self,
+        consistency: str = STRONGEST,
+        *,
+        is_complete: bool = True,
+        initial: Any = None,
+        time_limit_s: float | None = None,
+        **_: object,
+    ) -> None:
+        if self.write == "append" and not isinstance(initial, list | None):
+            raise UsageError(f"--initial {json.dumps(initial)} does not fit the model {self.model}", "give a list")
         self.name = self.model
-        self._consistency = consistency
-        self._is_complete = is_complete
-        self._level = level(consistency)
+        self._levels = {name: level(name) for name in names_in(consistency) or [STRONGEST]}
+        self._given = {"is_complete": is_complete, "initial": initial}
+        self._time_limit_s = time_limit_s
 
     def check(self, history: History) -> Verdict:
         """Decide the history.
@@ -90,25 +98,47 @@ class ListAppend:
         Raises:
             HistoryError: an operation is no such transaction.
         """
+        deadline_s = time.monotonic() + (self._time_limit_s or TIME_LIMIT_S)
         with without_collections():
-            return self._check(history)
+            transactions = transactions_of(history, self.write)._replace(**self._given)
+            is_exact = self._time_limit_s is not None or len(transactions.rows) <= EXACT_MAX
+            steps = STEPS_BASE + STEPS_PER_TRANSACTION * len(transactions.rows)
+            effort = Effort(deadline_s=deadline_s) if is_exact else Effort(steps, deadline_s)
+            verdict = merge(self._verdict(transactions, name, effort, is_exact) for name in self._needed())
+        return replace(verdict, anomalies=_unique(verdict.anomalies), reasons=_unique(verdict.reasons))
 
-    def _check(self, history: History) -> Verdict:
-        transactions = transactions_of(history, self.write)
-        facts = self.facts(transactions, self._level)
-        facts.in_order(self._level.order)
-        found = [each for each in facts.findings if each.kind in self._level.others or each.kind not in OF_LEVELS]
-        found = [each for each in found if self._is_complete or each.kind != NEVER_WRITTEN]
-        found += _cycles(transactions, facts, self._level)
-        if facts.undecided and not found:
+    def _needed(self) -> list[str]:
+        """Return the levels that no other one implies. One that is checked in part says so, and is always needed."""
+        names = [*self._levels]
+        for name in [*names][::-1]:
+            decided = DECIDED.get(stronger(name), self._levels[name])
+            if any(other != name and self._levels[other].implies(decided) for other in names):
+                names.remove(name)
+        return names
+
+    def _verdict(self, transactions: Transactions, name: str, effort: Effort, is_exact: bool) -> Verdict:
+        decision = decide(transactions, self._levels[name], effort)
+        facts, proved = decision.facts, f"The transactions keep the level {name}."
+        reasons = _strange(transactions, facts)
+        if decision.status == "invalid":
+            transactions = transactions.without([*facts.undecided])
+            found = _findings(transactions, self._levels[name], decision, effort)
+            reasons.append(_ruled_out(transactions, name, found, effort))
+            return verdict_of(self.name, found, engine=_ENGINE, reasons=reasons)
+        if facts.undecided:
             return Verdict(status="unknown", engine=self.model, reasons=tuple(facts.undecided.values())[:_REASONS_MAX])
-        return verdict_of(
-            self.name,
-            found,
-            engine="cycles of dependencies",
-            proved=f"No transaction contradicts the level {self._consistency}.",
-            reasons=[_strange(facts.strange)] if facts.strange and not self._is_complete else (),
-        )
+        if decision.status == "unknown":
+            reasons.append(_open(transactions, self._levels[name], decision))
+            if is_exact:
+                return Verdict(status="unknown", engine=_ENGINE, reasons=tuple(reasons))
+            proved = f"The dependencies that the reads show have no cycle that the level {name} forbids."
+        elif stronger(name) and decide(transactions, level(stronger(name)), effort).status != "valid":
+            reasons.append(f"{name} is checked only in part, and {stronger(name)}, which implies it, was not proved")
+            if len(self._levels[name].cycles) == 1:  # a model of single operations: hardly anything was checked
+                return Verdict(status="unknown", engine=_ENGINE, reasons=tuple(reasons))
+            kept = [each for each, weaker in DECIDED.items() if self._levels[name].implies(weaker)]
+            proved = f"The transactions keep the level {kept[-1]}."
+        return verdict_of(self.name, [], engine=_ENGINE, proved=proved, reasons=reasons)
 
     @staticmethod
     def facts(transactions: Transactions, level: Level) -> Facts:
@@ -120,17 +150,14 @@ class RwRegister(ListAppend):
     """Isolation of transactions that write to registers and read them.
 
     Each operation has the value [["w", key, value], ["r", key, value], …]. No value is written to a register twice.
-    The registers are null at first.
 
-    Detects: what ListAppend detects, but fewer cycles: a write does not show which version it replaced.
+    Detects, Cannot detect: as ListAppend.
 
-    Cannot detect: further, anomalies that rest on the order of two writes, unless a transaction read the first value
-    before it wrote the second one, or the level asks for the order of processes or of real time.
-
-    Cost: linear in the transactions.
+    Cost: as ListAppend. A write does not show which version it replaced, so the search has more to do.
 
     Why it is sound: like ListAppend. If a transaction read one value and then wrote another one, the second version
-    came later: otherwise the two transactions would depend on each other, which every level that uses this forbids.
+    came later: otherwise the two transactions would depend on each other. At read-uncommitted, which allows that, this
+    order is part of what the level means here, as with Elle's `wfr-keys?`.
     """
 
     model = "rw-register"
@@ -142,62 +169,39 @@ class RwRegister(ListAppend):
         return facts_of_registers(transactions, level)
 
 
-def _strange(count: int) -> str:
-    values = "1 value was" if count == 1 else f"{count} values were"
-    return f"{values} read that no transaction here had written. Such a read proves nothing; is the history complete?"
+def _unique(items: Sequence[Any]) -> tuple[Any, ...]:
+    return tuple(item for at, item in enumerate(items) if item not in items[:at])
 
 
-def _cycles(transactions: Transactions, facts: Facts, level: Level) -> list[Finding]:
-    """Return the cycles of the simplest kind that the level forbids, if there are any."""
-    if not any(True for _ in facts.graph.cycles(level.cycles[-1], level.order)):
-        return []
-    for order in dict.fromkeys((Edge(0), level.order)):
-        for stage in level.cycles:
-            if found := [_finding(transactions, facts, steps, stage) for steps in facts.graph.cycles(stage, order)]:
-                return found
-    raise AssertionError("the last kind of cycle includes all others")
+def _findings(transactions: Transactions, level: Level, decision: Decision, effort: Effort) -> list[Finding]:
+    if decision.near is not None:
+        return [explained(transactions, level, decision.near, effort.deadline_s)]
+    return [*decision.findings, *known_cycles(decision.facts, level)]
 
 
-def _finding(transactions: Transactions, facts: Facts, steps: Sequence[Step], stage: Stage) -> Finding:
-    keys = {step.key: facts.name(step.key) if step.key >= 0 else "" for step in steps}
-    names = {number: f"T{count}" for count, number in enumerate(dict.fromkeys(step.source for step in steps), 1)}
-    reasons = [
-        _REASONS[step.kind].format(one=names[step.source], other=names[step.target], key=keys[step.key])
-        for step in steps[:_SHOWN_MAX]
-    ]
-    more = f", and {len(steps) - _SHOWN_MAX} more such steps lead back to T1" if len(steps) > _SHOWN_MAX else ""
-    operations = {number: transactions.history.operation(number) for number in names}
-    begins = transactions.history.clock.texts(*(operation.begin_ns for operation in operations.values()))
-    who = [
-        f"{name} is of {operation.who}" + (f" at {begin}" if begin else "")
-        for name, operation, begin in list(zip(names.values(), operations.values(), begins, strict=True))[:_SHOWN_MAX]
-    ]
-    none = "neither" if len(names) == 2 else "none of them"
-    summary = f"{', and '.join(reasons)}{more}: {none} can be first. {'; '.join(who)}"
-    kind = stage.name
-    if stage.apart and sum(step.kind is Edge.RW for step in steps) > 1:
-        kind = "read skew (G-nonadjacent)"
-    for order, name in ((Edge.PROCESS, "process"), (Edge.REALTIME, "realtime")):
-        if any(step.kind is order for step in steps):
-            kind = kind.replace(")", f"-{name})")
-    links = (
-        Link(
-            operations[step.source].invocation.index,
-            operations[step.target].invocation.index,
-            _LINKS[step.kind].format(key=keys[step.key]),
-            _because(step, names, operations, keys[step.key]),
-        )
-        for step in steps
-    )
-    wrong = next((operations[step.source] for step in steps if step.kind is Edge.RW), None)
-    ordered = {step.key for step in steps if step.kind is Edge.WW} & facts.longest_readers.keys()
-    readers = (transactions.history.operation(facts.longest_readers[key]) for key in ordered)
-    events = events_of(*operations.values(), *readers)
-    return Finding(kind, summary, events, cycle=() if more else tuple(links), wrong=wrong)
+def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], effort: Effort) -> str:
+    """Write which levels the transactions break. Of a long history, only the witnesses are looked at."""
+    if any(finding.kind == NEVER_WRITTEN for finding in found):
+        return "the history rules out every level"
+    if len(transactions.rows) > EXACT_MAX:
+        first = {finding.kind: finding for finding in found[::-1]}.values()
+        events = [event for finding in (*first, *found[:MAX_REPORTED]) for event in finding.events]
+        transactions = transactions.only(transactions.numbers_of(events))
+    names = ruled_out(transactions, level(name), effort.deadline_s) or [name]
+    return f"the history rules out {', '.join(names)} and every stronger level"
 
 
-def _because(step: Step, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
-    one, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
-    parts = (operations[step.target].answer or operations[step.target].invocation).value
-    written = [show(value) for f, name, value in parts if f not in READ and key_name(name) == key] or ["value"]
-    return _BECAUSE[step.kind].format(one=one, other=other, key=key, value=written[-1])
+def _strange(transactions: Transactions, facts: Facts) -> list[str]:
+    """Return a remark if values that nobody wrote were passed over."""
+    values = "1 value was" if facts.strange == 1 else f"{facts.strange} values were"
+    remark = f"{values} read that no transaction here had written. Such a read proves nothing; is the history complete?"
+    return [remark] if facts.strange and not transactions.is_complete else []
+
+
+def _open(transactions: Transactions, level: Level, decision: Decision) -> str:
+    """Write what the search left open."""
+    assert decision.near is not None
+    count = len(transactions.rows)
+    what = "whether some order of the writes explains all reads" if READ_SKEW in level.cycles else "what reads must see"
+    event = transactions.operation(min(int(np.min(decision.near)), count - 1)).invocation.index
+    return f"it stayed open {what}: the search ended near event {event}. A longer --time-limit lets it go on"

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.transactions.graph import Graph
-from kingslayer.checkers.transactions.levels import LOST_UPDATE, Edge
+from kingslayer.checkers.transactions.levels import FUTURE_READ, LOST_UPDATE, Edge
 from kingslayer.checkers.transactions.records import Numbers, Transactions
 from kingslayer.checkers.transactions.succession import distinct, spans, successions
 from kingslayer.checkers.words import show
@@ -38,6 +38,21 @@ class Versions(NamedTuple):
     newer: Numbers
 
 
+class Writes(NamedTuple):
+    """Committed writes, the last one of each transaction to each key. All are int64[writes].
+
+    Attributes:
+        number, key: as in Parts.
+        version: that it wrote; -1: no read shows it.
+        replaced: the version that the transaction had read; -1: none.
+    """
+
+    number: Numbers
+    key: Numbers
+    version: Numbers
+    replaced: Numbers
+
+
 def key_name(key: object) -> str:
     """Return a key for messages. A bare number would look like a value."""
     return f"key {key}" if type(key) is int else show(key)
@@ -53,27 +68,41 @@ class Facts:
         graph: a node for each transaction, and what must come before what.
         findings: anomalies that a single key shows. Not every level forbids them.
         strange: how many values were read that no transaction here wrote.
+        versions: of all keys.
+        is_foreign: bool[versions], whether it is no initial version and its writer is not known.
+        by_part: int64[reads], the places of the reads, those of each transaction in its order.
+        writes: pairs of a committed transaction and a key that it wrote.
+        unordered: the writes whose order no read shows.
         longest_readers: by key, the transaction whose read shows the order of the appends to that list.
         undecided: for each key whose writes cannot be told apart, why. Such a key proves nothing.
         committed: bool[transactions], which certainly took effect.
         failed: bool[transactions], which certainly did not.
         begin, end: int64[transactions], as in kingslayer.history.Operation `invoke` and `ret`.
         process: int64[transactions].
+        operation: returns the events of a transaction.
+        clock: of the history.
     """
 
     def __init__(self, transactions: Transactions) -> None:
-        columns = transactions.history.columns
-        self.graph = Graph(len(columns))
+        columns, rows, none = transactions.history.columns, transactions.rows, np.empty(0, np.int64)
+        outcome = columns.outcome[rows]
+        self.graph = Graph(len(rows))
         self.findings: list[Finding] = []
         self.strange = 0
+        self.versions = Versions(none, none, none, none, none, none)
+        self.is_foreign = np.empty(0, np.bool_)
+        self.by_part = none
+        self.writes = none, none
+        self.unordered = Writes(none, none, none, none)
         self.longest_readers: dict[int, int] = {}
         self.undecided: dict[int, str] = {}
-        self.committed = columns.outcome == OK
-        self.failed = columns.outcome == FAIL
-        self.begin = columns.invoke
-        self.end = np.where(columns.outcome == INFO, NEVER_COMPLETES, columns.complete)
-        self.process = columns.process
-        self._history = transactions.history
+        self.committed = outcome == OK
+        self.failed = outcome == FAIL
+        self.begin = columns.invoke[rows]
+        self.end = np.where(outcome == INFO, NEVER_COMPLETES, columns.complete[rows])
+        self.process = columns.process[rows]
+        self.operation = transactions.operation
+        self.clock = transactions.history.clock
         self._keys = transactions.parts.keys
 
     def were_seen(self, numbers: Numbers) -> None:
@@ -82,7 +111,7 @@ class Facts:
 
     def found(self, kind: str, summary: str, key: int, *numbers: int) -> None:
         """Add a finding that some transactions prove. The first one got the wrong answer."""
-        operations = [self._history.operation(number) for number in numbers]
+        operations = [self.operation(number) for number in numbers]
         self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key]), wrong=operations[0]))
 
     def found_strange(self, count: int, value: str, key: int, reader: int) -> None:
@@ -91,9 +120,14 @@ class Facts:
         summary = f"{self.who(reader)} saw {value} in {self.name(key)}, but no transaction wrote it there"
         self.found(NEVER_WRITTEN, summary, key, reader)
 
+    def found_future(self, value: str, key: int, reader: int) -> None:
+        """Add a finding for a transaction that read its own later write."""
+        summary = f"{self.who(reader)} saw {value} in {self.name(key)} before its own transaction wrote it there"
+        self.found(FUTURE_READ, summary, key, reader)
+
     def who(self, number: int) -> str:
         """Return the process of a transaction, for messages."""
-        return self._history.operation(number).who
+        return self.operation(number).who
 
     def name(self, key: int) -> str:
         """Return a key for messages."""
@@ -125,7 +159,7 @@ class Facts:
             versions: of all keys.
             is_update: bool[reads], whether the reader wrote to the key afterwards.
         """
-        key, writer, reader, seen, old, newer = versions
+        key, writer, reader, seen, old, newer = self.versions = versions
         self.graph.add(writer[seen], reader, Edge.WR, key[seen])
         self._lost_updates(versions, is_update)
         size = len(self.committed)

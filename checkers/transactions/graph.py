@@ -7,7 +7,7 @@ a transaction ended, and the readers of some versions.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import cached_property
+from copy import copy
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -44,8 +44,31 @@ class _Edges(NamedTuple):
     key: Numbers
 
 
+class Dag(NamedTuple):
+    """A graph without cycles.
+
+    Attributes:
+        source, target: int64[edges].
+        order: int64[nodes], a topological order.
+        width: 1: each transaction is a node. 2: it has a node for its start, and the next one for its commit.
+    """
+
+    source: Numbers
+    target: Numbers
+    order: Numbers
+    width: int
+
+    def start(self, numbers: Numbers) -> Numbers:
+        """Return the nodes at which some transactions read."""
+        return self.width * numbers
+
+    def commit(self, numbers: Numbers) -> Numbers:
+        """Return the nodes at which some transactions write."""
+        return self.width * numbers + self.width - 1
+
+
 class Graph:
-    """A graph. After its first search, no edges can be added.
+    """A graph.
 
     Args:
         size: how many transactions there are.
@@ -56,7 +79,7 @@ class Graph:
         self._size = size
         self._added: list[_Edges] = []
 
-    def add(self, source: Numbers, target: Numbers, kind: Edge, key: Numbers | int = -1) -> None:
+    def add(self, source: Numbers | int, target: Numbers | int, kind: Edge, key: Numbers | int = -1) -> None:
         """Add edges between nodes. Those from a node to itself, and from or to -1, are left out.
 
         Args:
@@ -74,10 +97,53 @@ class Graph:
         self._size += count
         return np.arange(self._size - count, self._size)
 
-    @cached_property
+    @property
     def _edges(self) -> _Edges:
-        none = np.empty(0, np.int64)
-        return _Edges(*map(np.concatenate, zip(*self._added, (none, none, none, none), strict=True)))
+        if len(self._added) != 1:
+            none = np.empty(0, np.int64)
+            self._added = [_Edges(*map(np.concatenate, zip(*self._added, (none, none, none, none), strict=True)))]
+        return self._added[0]
+
+    def copy(self) -> Graph:
+        """Return a graph with the same edges, to which others can be added."""
+        other = copy(self)
+        self._added = [self._edges]  # a list of its own
+        return other
+
+    def edges(self, kinds: Edge) -> tuple[Numbers, Numbers]:
+        """Return the sources and the targets of the edges of some kinds."""
+        is_chosen = self._edges.kind & int(kinds) != 0
+        return self._edges.source[is_chosen], self._edges.target[is_chosen]
+
+    def _part(self, stage: Stage, order: Edge) -> tuple[int, Numbers, Numbers, Numbers]:
+        """Return a graph whose cycles are those of a stage: its width (see Dag), sources, targets and rows of edges.
+
+        The row is -1 for the edge from a start to its commit. Edges of kind RW lead from a start to a commit, and the
+        others from a commit to a start. So no two of kind RW can follow each other.
+        """
+        rows = np.flatnonzero(self._edges.kind & int(stage.edges | order))
+        source, target = self._edges.source[rows], self._edges.target[rows]
+        if not stage.apart:
+            return 1, source, target, rows
+        kind, starts = self._edges.kind[rows], 2 * np.arange(self._size)
+        source = np.append(2 * source + (kind & int(Edge.RW | Edge.JOINT) == 0), starts)
+        target = np.append(2 * target + (kind == Edge.RW), starts + 1)
+        return 2, source, target, np.append(rows, np.full(self._size, -1))
+
+    def dag(self, stage: Stage, order: Edge, end: Numbers) -> Dag | None:
+        """Return the edges that a kind of cycle can have; None if there is such a cycle.
+
+        Args:
+            stage, order: as of `cycles`.
+            end: int64[transactions]. The topological order follows these times where it can.
+        """
+        width, source, target, _ = self._part(stage, order)
+        size = width * self._size
+        wanted = np.append(np.argsort(end, kind="stable"), np.arange(self._transactions, self._size))
+        rank = _inverse((width * wanted[:, None] + np.arange(width)[::-1]).ravel())
+        # The walk goes backwards from each node in turn, and numbers a node when all before it have their numbers.
+        place = components(size, rank[target], rank[source])[rank]
+        return Dag(source, target, _inverse(place), width) if place.max(initial=-1) == size - 1 else None
 
     def cycles(self, stage: Stage, order: Edge) -> Iterator[list[Step]]:
         """Yield one short cycle of each component that has one.
@@ -86,19 +152,12 @@ class Graph:
             stage: the kind of cycle.
             order: further edges that it can have.
         """
-        rows = np.flatnonzero(self._edges.kind & int(stage.edges | order))
-        source, target, kind, _ = (column[rows] for column in self._edges)
-        size = self._size
-        if stage.apart:  # node v becomes 2 v, and 2 v + 1 if the edge before it was of kind RW
-            after, joint = kind == Edge.RW, kind == Edge.JOINT
-            source = np.concatenate([2 * source, (2 * source + 1)[~after]])
-            target = np.concatenate([2 * target + after, (2 * target + joint)[~after]])
-            rows = np.concatenate([rows, rows[~after]])
-            size *= 2
-        component = components(size, source, target)
+        width, source, target, rows = self._part(stage, order)
+        component = components(width * self._size, source, target)
         within = np.flatnonzero(component[source] == component[target])
         for some in _grouped(component[source[within]], within):
-            yield self._steps(_short_cycle(source[some], target[some], rows[some], self._edges.kind))
+            cycle = _short_cycle(source[some], target[some], rows[some], self._edges.kind)
+            yield self._steps([row for row in cycle if row >= 0])
 
     def _steps(self, rows: Sequence[int]) -> list[Step]:
         """Return a cycle without the nodes that are no transactions.
@@ -121,14 +180,26 @@ class Graph:
         return steps
 
 
-def components(size: int, source: Numbers, target: Numbers) -> Numbers:
-    """Return the number of the strongly connected component of each node."""
+def table(size: int, row: Numbers, item: Numbers) -> tuple[Numbers, Numbers]:
+    """Return where each of `size` rows begins, and where the last one ends; and the items, sorted by row."""
     first = np.zeros(size + 1, np.int64)
-    np.cumsum(np.bincount(source, minlength=size), out=first[1:])
+    np.cumsum(np.bincount(row, minlength=size), out=first[1:])
+    return first, np.sort(row << 32 | item) & 0xFFFFFFFF  # several times as fast as argsort
+
+
+def components(size: int, source: Numbers, target: Numbers) -> Numbers:
+    """Return the number of the strongly connected component of each node. No edge leads to a greater number."""
+    first, targets = table(size, source, target)
     component = np.full(size, -1, np.int64)
     seen, low, stack, path = (np.zeros(size, np.int64) for _ in range(4))
-    connect(first, target[np.argsort(source, kind="stable")], component, seen, low, stack, path, first.copy())
+    connect(first, targets, component, seen, low, stack, path, first.copy())
     return component
+
+
+def _inverse(permutation: Numbers) -> Numbers:
+    inverse = np.empty_like(permutation)
+    inverse[permutation] = np.arange(len(permutation))
+    return inverse
 
 
 def _grouped(group: Numbers, rows: Numbers) -> Iterator[Numbers]:
@@ -158,4 +229,4 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
     return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]
 
 
-__all__ = ["Graph", "Step", "components"]
+__all__ = ["Dag", "Graph", "Step", "components", "table"]

@@ -12,9 +12,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.transactions.invariants import refuse_levels
 from kingslayer.checkers.transactions.key_changes import Changes
 from kingslayer.checkers.transactions.keyspace_records import DELETE, IF, PUT, RANGE, Committals, Told, Unknown, told_of
+from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.transactions.records import Numbers, numbered
 from kingslayer.checkers.transactions.succession import spans
 from kingslayer.checkers.words import show

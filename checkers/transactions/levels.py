@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from enum import IntFlag
+import re
+from enum import IntEnum, IntFlag
 from typing import Final, NamedTuple
 
 from kingslayer.errors import UsageError
@@ -55,10 +56,31 @@ ABORTED_READ: Final = "aborted read (G1a)"
 INTERMEDIATE_READ: Final = "intermediate read (G1b)"
 LOST_UPDATE: Final = "lost update"
 INTERNAL: Final = "internal contradiction"
+FUTURE_READ: Final = "future read"
 
-
-OF_LEVELS: Final = frozenset({ABORTED_READ, INTERMEDIATE_READ, LOST_UPDATE, INTERNAL})
+OF_LEVELS: Final = frozenset({ABORTED_READ, INTERMEDIATE_READ, FUTURE_READ, LOST_UPDATE, INTERNAL})
 """These anomalies are allowed at some levels. All other findings about a single key are wrong at every level."""
+
+
+class Sight(IntEnum):
+    """Whose writes a read must see, or later ones.
+
+    Attributes:
+        NONE: nobody's.
+        EARLIER: of those that its transaction has read from before.
+        SOURCES: of all that its transaction reads from.
+        CAUSES: also of those that these have read from, and so on.
+        DEPENDENCIES: also of those whose writes any of these has replaced.
+    """
+
+    NONE = 0
+    EARLIER = 1
+    SOURCES = 2
+    CAUSES = 3
+    DEPENDENCIES = 4
+
+
+_ORDERS: Final = (Edge(0), Edge.PROCESS, Edge.REALTIME)
 
 
 class Level(NamedTuple):
@@ -68,32 +90,118 @@ class Level(NamedTuple):
         cycles: the kinds of cycles that it forbids, the simplest first.
         others: the other anomalies that it forbids.
         order: further edges that must fit: of a process, or of real time.
+        sight: whose writes a read must see.
     """
 
     cycles: tuple[Stage, ...]
     others: frozenset[str]
     order: Edge = Edge(0)
+    sight: Sight = Sight.NONE
+
+    def implies(self, other: Level) -> bool:
+        """Return whether this level forbids all that another one forbids."""
+        is_ordered = _ORDERS.index(self.order) >= _ORDERS.index(other.order)
+        forbids = len(self.cycles) >= len(other.cycles) and self.others >= other.others
+        return is_ordered and forbids and self.sight >= other.sight
 
 
-_COMMITTED: Final = frozenset({ABORTED_READ, INTERMEDIATE_READ})
-_REPEATABLE: Final = _COMMITTED | {LOST_UPDATE, INTERNAL}
-_SNAPSHOT: Final = (WRITE_CYCLE, CIRCULAR_FLOW, READ_SKEW)
-_SERIAL: Final = (*_SNAPSHOT, WRITE_SKEW)
-
-LEVELS: Final = {
-    "read-uncommitted": Level((WRITE_CYCLE,), frozenset()),
-    "read-committed": Level((WRITE_CYCLE, CIRCULAR_FLOW), _COMMITTED),
-    "snapshot-isolation": Level(_SNAPSHOT, _REPEATABLE),
-    "strong-session-snapshot-isolation": Level(_SNAPSHOT, _REPEATABLE, Edge.PROCESS),
-    "strong-snapshot-isolation": Level(_SNAPSHOT, _REPEATABLE, Edge.REALTIME),
-    "repeatable-read": Level(_SERIAL, _REPEATABLE),
-    "serializable": Level(_SERIAL, _REPEATABLE),
-    "strong-session-serializable": Level(_SERIAL, _REPEATABLE, Edge.PROCESS),
-    "strict-serializable": Level(_SERIAL, _REPEATABLE, Edge.REALTIME),
-}
-"""By name. `repeatable-read` is Adya's level PL-2.99. It differs from `serializable` only for queries of ranges."""
+_UNCOMMITTED: Final = Level((WRITE_CYCLE,), frozenset())
+_COMMITTED: Final = Level((WRITE_CYCLE, CIRCULAR_FLOW), frozenset({ABORTED_READ, INTERMEDIATE_READ, FUTURE_READ}))
+_CURSOR: Final = _COMMITTED._replace(others=_COMMITTED.others | {LOST_UPDATE})
+_ATOMIC: Final = _COMMITTED._replace(others=_COMMITTED.others | {INTERNAL}, sight=Sight.SOURCES)
+_CAUSAL: Final = _ATOMIC._replace(sight=Sight.CAUSES)
+_CONSISTENT: Final = _CURSOR._replace(sight=Sight.DEPENDENCIES)
+_SNAPSHOT: Final = Level((*_COMMITTED.cycles, READ_SKEW), OF_LEVELS, sight=Sight.DEPENDENCIES)
+_SERIAL: Final = _SNAPSHOT._replace(cycles=(*_SNAPSHOT.cycles, WRITE_SKEW))
 
 STRONGEST: Final = "strict-serializable"
+
+DECIDED: Final = {
+    "read-uncommitted": _UNCOMMITTED,
+    "read-committed": _COMMITTED,
+    "cursor-stability": _CURSOR,
+    "monotonic-atomic-view": _COMMITTED._replace(sight=Sight.EARLIER),
+    "read-atomic": _ATOMIC,
+    "causal-cerone": _CAUSAL,
+    "snapshot-isolation": _SNAPSHOT,
+    "serializable": _SERIAL,
+    "strong-session-read-uncommitted": _UNCOMMITTED._replace(order=Edge.PROCESS),
+    "strong-session-read-committed": _COMMITTED._replace(order=Edge.PROCESS),
+    "causal": _CAUSAL._replace(order=Edge.PROCESS),
+    "strong-session-snapshot-isolation": _SNAPSHOT._replace(order=Edge.PROCESS),
+    "strong-session-serializable": _SERIAL._replace(order=Edge.PROCESS),
+    "strong-read-uncommitted": _UNCOMMITTED._replace(order=Edge.REALTIME),
+    "strong-read-committed": _COMMITTED._replace(order=Edge.REALTIME),
+    "strong-snapshot-isolation": _SNAPSHOT._replace(order=Edge.REALTIME),
+    STRONGEST: _SERIAL._replace(order=Edge.REALTIME),
+}
+"""The levels that are decided, each after all that it implies."""
+
+_IN_PART: Final = {
+    "monotonic-view": (_COMMITTED, "snapshot-isolation"),
+    "monotonic-snapshot-read": (_COMMITTED, "snapshot-isolation"),
+    "consistent-view": (_CONSISTENT, "snapshot-isolation"),
+    "forward-consistent-view": (_CONSISTENT, "snapshot-isolation"),
+    "update-serializable": (_CONSISTENT, "serializable"),
+    "update-atomic": (_ATOMIC._replace(others=OF_LEVELS), "snapshot-isolation"),
+    "parallel-snapshot-isolation": (_CONSISTENT._replace(others=OF_LEVELS), "snapshot-isolation"),
+    "prefix": (_CAUSAL, "snapshot-isolation"),
+    "linearizable": (_UNCOMMITTED, STRONGEST),
+    "sequential": (_UNCOMMITTED, "strong-session-serializable"),
+    **dict.fromkeys(
+        ("PRAM", "monotonic-reads", "monotonic-writes", "read-your-writes", "writes-follow-reads"),
+        (_UNCOMMITTED, "causal"),
+    ),
+}
+"""The levels that are checked in part: what they certainly forbid, and a decided level that implies them."""
+
+_SAME: Final = {
+    "read-uncommitted": "PL-1",
+    "read-committed": "PL-2",
+    "cursor-stability": "PL-CS",
+    "monotonic-view": "PL-2L",
+    "monotonic-snapshot-read": "PL-MSR",
+    "consistent-view": "PL-2+",
+    "forward-consistent-view": "PL-FCV",
+    "update-serializable": "PL-3U",
+    "snapshot-isolation": "PL-SI",
+    "serializable": "repeatable-read PL-2.99 conflict-serializable view-serializable 1SR PL-3",
+    "strong-session-read-uncommitted": "strong-session-PL-1",
+    "strong-session-read-committed": "strong-session-PL-2",
+    "strong-session-serializable": "session-serializable",
+    "strong-read-uncommitted": "strong-PL-1",
+    "strong-read-committed": "strong-PL-2",
+    STRONGEST: "strong-serializable PL-SS",
+}
+"""Elle's other names. `repeatable-read` differs from `serializable` only for queries of ranges."""
+
+_MAIN_NAME: Final = {name: name for name in (*DECIDED, *_IN_PART)} | {
+    other: name for name, others in _SAME.items() for other in others.split()
+}
+
+LEVELS: Final = {name: DECIDED.get(main) or _IN_PART[main][0] for name, main in _MAIN_NAME.items()}
+"""What is checked, by each of Elle's names."""
+
+_FORBIDDEN: Final = {
+    "read-uncommitted": "G0 incompatible-order duplicate-elements cyclic-versions",
+    "read-committed": "G1 G1a G1b G1c dirty-update future-read",
+    "cursor-stability": "lost-update G-cursor",
+    "read-atomic": "internal",
+    "consistent-view": "G-single G-single-item",
+    "snapshot-isolation": "G-nonadjacent G-nonadjacent-item GSI GSIa GSIb",
+    "serializable": "G2 G2-item write-skew",
+    "strong-session-read-uncommitted": "G0-process",
+    "strong-session-read-committed": "G1-process G1c-process",
+    "strong-session-snapshot-isolation": "G-single-process G-single-item-process G-nonadjacent-process "
+    "G-nonadjacent-item-process",
+    "strong-session-serializable": "G2-process G2-item-process",
+    "strong-read-uncommitted": "G0-realtime",
+    "strong-read-committed": "G1-realtime G1c-realtime",
+    "strong-snapshot-isolation": "G-single-realtime G-single-item-realtime G-nonadjacent-realtime "
+    "G-nonadjacent-item-realtime",
+    STRONGEST: "G2-realtime G2-item-realtime",
+}
+"""Elle's names of anomalies, by the weakest level that forbids them."""
 
 
 def level(name: str) -> Level:
@@ -105,3 +213,45 @@ def level(name: str) -> Level:
     if name not in LEVELS:
         raise UsageError(f"no level of isolation is called {name!r}", f"choose one of {', '.join(LEVELS)}")
     return LEVELS[name]
+
+
+def stronger(name: str) -> str:
+    """Return the decided level that implies a level which is checked in part; "" for a decided one."""
+    return _IN_PART[_MAIN_NAME[name]][1] if _MAIN_NAME[name] in _IN_PART else ""
+
+
+def names_in(text: str) -> list[str]:
+    """Return the names in a list such as "serializable,causal", or "[:serializable :causal]" as Clojure writes it."""
+    return [*dict.fromkeys(re.findall(r"[^\s,:\[\]]+", text))]
+
+
+def needs_real_time(consistency: str) -> bool:
+    """Return whether one of some levels orders transactions by real time. "" is the strongest level.
+
+    Raises:
+        UsageError: there is no such level.
+    """
+    names = names_in(consistency) or [STRONGEST]
+    return any(Edge.REALTIME in level(name).order or stronger(name) == STRONGEST for name in names)
+
+
+def forbidding(anomaly: str) -> str:
+    """Return the weakest level that forbids one of Elle's anomalies.
+
+    Raises:
+        UsageError: there is no such anomaly.
+    """
+    levels = {each: name for name, anomalies in _FORBIDDEN.items() for each in anomalies.split()}
+    if anomaly not in levels:
+        raise UsageError(f"no anomaly is called {anomaly!r}", f"choose one of {', '.join(levels)}")
+    return levels[anomaly]
+
+
+def refuse_levels(model: str, consistency: str) -> None:
+    """Refuse a level of isolation for a model that has none.
+
+    Raises:
+        UsageError: there is a level.
+    """
+    if consistency:
+        raise UsageError(f"the model {model} has no levels of isolation", "leave out --consistency")

@@ -10,11 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers._kernels.transactions import compare, find_longest
-from kingslayer.checkers.transactions.facts import Facts, Versions
+from kingslayer.checkers.transactions.facts import Facts, Versions, Writes
 from kingslayer.checkers.transactions.levels import ABORTED_READ, INTERMEDIATE_READ, INTERNAL, Edge, Level
 from kingslayer.checkers.transactions.records import Numbers, Parts, Transactions
 from kingslayer.checkers.words import show
-from kingslayer.op import freeze_all, thaw
+from kingslayer.op import freeze, freeze_all, thaw
 
 DUPLICATE: Final = "duplicate element"
 ORDERS: Final = "inconsistent order"
@@ -27,12 +27,16 @@ class _Appends(NamedTuple):
         number, key: int64[appends], as in Parts.
         places: for each list, by element, the place of the append here.
         is_last: bool[appends], whether the transaction appended nothing more to this list.
+        previous: int64[appends], the place of the transaction's append to this list before it; -1: there is none.
+        elements: that were appended; hashable.
     """
 
     number: Numbers
     key: Numbers
     places: Sequence[Mapping[Any, int]]
     is_last: NDArray[np.bool_]
+    previous: Numbers
+    elements: Sequence[Any]
 
 
 class _Reads(NamedTuple):
@@ -44,12 +48,14 @@ class _Reads(NamedTuple):
         number, key: int64[reads], as in Parts.
         versions: what each saw.
         is_update: bool[reads], whether the transaction also appended to the list.
+        part: int64[reads], the place in Parts.
     """
 
     number: Numbers
     key: Numbers
     versions: list[list[Any]]
     is_update: NDArray[np.bool_]
+    part: Numbers
 
 
 class _Lists(NamedTuple):
@@ -84,7 +90,8 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
         transactions: of the history.
         level: whose anomalies are looked for.
     """
-    facts, parts = Facts(transactions), transactions.parts
+    facts = Facts(transactions)
+    parts = _after(transactions.initial, transactions.parts, facts) if transactions.initial else transactions.parts
     appends = _appends(parts, facts)
     if facts.undecided:
         parts = parts.chosen(~np.isin(parts.key, [*facts.undecided]))
@@ -97,12 +104,31 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
     if wrong := _contradictions(lists, reads, appends, facts):
         kept = np.flatnonzero(~np.isin(reads.key, [*wrong]))
         versions = [reads.versions[at] for at in kept.tolist()]
-        reads = _Reads(reads.number[kept], reads.key[kept], versions, reads.is_update[kept])
+        reads = _Reads(reads.number[kept], reads.key[kept], versions, reads.is_update[kept], reads.part[kept])
         lists = _longest(reads, appends)
     if len(lists.key):
         _depend(lists, reads, appends, facts)
+    is_final = appends.is_last & facts.committed[appends.number]
+    facts.writes = appends.number[is_final], appends.key[is_final]
+    if level.cycles[-1].apart:  # otherwise any order of the appends that nobody saw will do
+        is_final[lists.append[lists.append >= 0]] = False
+        none = np.full(np.count_nonzero(is_final), -1)
+        facts.unordered = Writes(appends.number[is_final], appends.key[is_final], none, none)
     facts.longest_readers = dict(zip(lists.key.tolist(), lists.reader.tolist(), strict=True))
     return facts
+
+
+def _after(initial: list[Any], parts: Parts, facts: Facts) -> Parts:
+    """Return the parts as if the lists had been empty at first, and look for reads that lack the initial elements."""
+    values, frozen = [*parts.values], freeze_all(initial)
+    is_kept = np.ones(len(values), np.bool_)
+    for at in np.flatnonzero(parts.is_read).tolist():
+        if freeze_all(values[at][: len(initial)]) != frozen:
+            is_kept[at], reader, key = False, int(parts.number[at]), int(parts.key[at])
+            summary = f"{facts.who(reader)} read {show(values[at])} from {facts.name(key)}, which began as "
+            facts.found(ORDERS, f"{summary}{show(initial)}, but a list only grows at its end", key, reader)
+        values[at] = values[at][len(initial) :]
+    return parts._replace(values=values).chosen(is_kept)
 
 
 def _of_longest(key: Numbers, lists: list[list[Any]]) -> Numbers:
@@ -126,7 +152,9 @@ def _appends(parts: Parts, facts: Facts) -> _Appends:
     order = np.argsort(key, kind="stable")
     is_last = np.zeros(len(at), np.bool_)
     is_last[order] = (np.diff(number[order], append=-1) != 0) | (np.diff(key[order], append=-1) != 0)
-    return _Appends(number, key, places, is_last)
+    previous = np.full(len(at), -1)
+    previous[order[1:]] = np.where(is_last[order[:-1]], -1, order[:-1])
+    return _Appends(number, key, places, is_last, previous, elements)
 
 
 def _reads(parts: Parts, facts: Facts, level: Level) -> _Reads:
@@ -141,16 +169,18 @@ def _reads(parts: Parts, facts: Facts, level: Level) -> _Reads:
     visits = np.flatnonzero(is_alone)
     versions = [*map(parts.values.__getitem__, order[begins[visits]].tolist())]
     several = np.flatnonzero((reads > 0) & ~is_alone)
-    more = []
+    more: list[tuple[int, int, bool]] = []
     for visit, begin, size in zip(several.tolist(), begins[several].tolist(), sizes[several].tolist(), strict=True):
-        told = [(bool(parts.is_read[at]), parts.values[at]) for at in order[begin : begin + size].tolist()]
-        seen = _seen(int(number[begin]), int(key[begin]), told, facts)
-        seen = seen if INTERNAL not in level.others else seen[:1]
-        more += [visit] * len(seen)
-        versions += seen
-    visits = np.append(visits, np.array(more, np.int64))
-    is_first = np.diff(visits, prepend=-1) != 0  # only that read shows what the transaction replaced
-    return _Reads(number[begins[visits]], key[begins[visits]], versions, is_first & (reads < sizes)[visits])
+        told = [(at, bool(parts.is_read[at]), parts.values[at]) for at in order[begin : begin + size].tolist()]
+        seen = _seen(int(number[begin]), int(key[begin]), told, facts, INTERNAL in level.others)
+        is_only = all(version == seen[0][1] for _, version in seen)  # who saw several may have replaced any of them
+        more += [(visit, at, is_only and at == seen[0][0]) for at, _ in seen]
+        versions += [version for _, version in seen]
+    others, part, is_replaced = np.array(more, np.int64).reshape(-1, 3).T
+    part = np.append(order[begins[visits]], part)
+    is_update = np.append(np.zeros(len(visits), np.bool_), (is_replaced == 1) & (reads < sizes)[others])
+    visits = np.append(visits, others)
+    return _Reads(number[begins[visits]], key[begins[visits]], versions, is_update, part)
 
 
 def _hashable(reads: _Reads) -> _Reads:
@@ -161,29 +191,43 @@ def _hashable(reads: _Reads) -> _Reads:
 
 def _certain(reads: _Reads, appends: _Appends, facts: Facts) -> _Reads:
     """Return the reads without elements of transactions that did not certainly succeed."""
-    certain = [{each for each, at in of.items() if facts.committed[appends.number[at]]} for of in appends.places]
-    pairs = zip(reads.key.tolist(), map(freeze_all, reads.versions), strict=True)
-    return reads._replace(versions=[[each for each in version if each in certain[key]] for key, version in pairs])
+    doubtful = [{each for each, at in of.items() if not facts.committed[appends.number[at]]} for of in appends.places]
+    versions = [
+        [each for each in version if freeze(each) not in doubtful[key]] if doubtful[key] else version
+        for key, version in zip(reads.key.tolist(), reads.versions, strict=True)
+    ]
+    return reads._replace(versions=versions)
 
 
-def _seen(number: int, key: int, parts: Sequence[tuple[bool, Any]], facts: Facts) -> list[list[Any]]:
-    """Return the versions of a list that a transaction saw, without what it had appended itself."""
-    every = freeze_all([value for is_read, value in parts if not is_read])
+def _seen(
+    number: int, key: int, parts: Sequence[tuple[int, bool, Any]], facts: Facts, is_repeatable: bool
+) -> list[tuple[int, list[Any]]]:
+    """Return the places of a transaction's reads of a list, and the versions without what it had just appended.
+
+    Args:
+        number, key: of the transaction and the list.
+        parts: its parts on that list: the place in Parts, whether it is a read, and the value.
+        facts: take the findings.
+        is_repeatable: the level lets it see a single version, so only the first one is returned.
+    """
+    every = freeze_all([value for _, is_read, value in parts if not is_read])
     count = 0  # so many of these elements were appended so far
-    known: list[list[Any]] = []
-    for is_read, version in parts:
+    known: list[tuple[int, list[Any]]] = []
+    for at, is_read, version in parts:
         if not is_read:
             count += 1
             continue
-        before, last = version[: max(len(version) - count, 0)], version[max(len(version) - count, 0) :]
-        if freeze_all(last) == every[:count] and not any(element in before for element in every):
-            if before in known[-1:]:
-                continue
-            known.append(before)
-            if len(known) == 1:
-                continue
-        summary = f"{facts.who(number)} read {_shown(version)} from {facts.name(key)}, which contradicts the rest "
-        facts.found(INTERNAL, f"{summary}of its transaction", key, number)
+        frozen, size = freeze_all(version) if every else version, max(len(version) - count, 0)
+        if future := [element for element in every[count:] if element in frozen]:
+            facts.found_future(show(thaw(future[0])), key, number)
+            continue
+        ends_well = frozen[size:] == every[:count] and not any(element in frozen[:size] for element in every[:count])
+        before = version[:size] if ends_well else version
+        if not ends_well or (known and freeze_all(before) != freeze_all(known[0][1])):
+            summary = f"{facts.who(number)} read {show(version)} from {facts.name(key)}, which contradicts the rest "
+            facts.found(INTERNAL, f"{summary}of its transaction", key, number)
+        if not is_repeatable or (ends_well and not known):
+            known.append((at, before))
     return known
 
 
@@ -222,15 +266,17 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
             summary = f"{facts.who(reader)} saw {show(thaw(element))} twice in {facts.name(key)}, but it was appended "
             facts.found(DUPLICATE, f"{summary}once", key, reader)
 
-    writer = np.append(appends.number, -1)[lists.append]
-    for at in np.flatnonzero((writer[1:] == writer[:-1]) & (lists.append[1:] < lists.append[:-1])).tolist():
-        (place, one), (next_place, other) = lists.element(at), lists.element(at + 1)
-        key, reader = int(lists.key[place]), int(lists.reader[place])
-        if place == next_place and key not in wrong:
+    known = np.flatnonzero(lists.append >= 0)
+    shown_at = np.append(np.full(len(appends.number), len(lists.append)), -1)  # of each append; the end if nowhere
+    shown_at[lists.append[known]] = known
+    for at in known[shown_at[appends.previous[lists.append[known]]] > known].tolist():
+        (place, one), other = lists.element(at), appends.elements[appends.previous[lists.append[at]]]
+        key, reader, writer = int(lists.key[place]), int(lists.reader[place]), int(appends.number[lists.append[at]])
+        if key not in wrong:
             wrong.add(key)
-            summary = f"{facts.who(reader)} saw {show(thaw(one))} before {show(thaw(other))} in {facts.name(key)}, but "
-            summary += f"{facts.who(int(writer[at]))} appended them the other way round"
-            facts.found(ORDERS, summary, key, reader, int(writer[at]))
+            summary = f"{facts.who(reader)} saw {show(thaw(one))} in {facts.name(key)} without {show(thaw(other))} "
+            summary += f"before it, but {facts.who(writer)} had appended that first in the same transaction"
+            facts.found(ORDERS, summary, key, reader, writer)
     return wrong
 
 
@@ -270,6 +316,7 @@ def _depend(lists: _Lists, reads: _Reads, appends: _Appends, facts: Facts) -> No
     is_last[~is_empty] = np.append(appends.is_last, True)[lists.append]
     seen = (last - lists.size)[np.searchsorted(lists.key, reads.key)] + np.array([*map(len, reads.versions)], np.int64)
     _find_intermediate(reads, seen, np.where(is_last, -1, own), facts)
+    facts.is_foreign, facts.by_part = (own < 0) & ~is_empty, np.argsort(reads.part, kind="stable")
 
     # For each version the last known writer up to it, and the next one.
     known = np.flatnonzero(own >= 0)
@@ -298,9 +345,8 @@ def _find_intermediate(reads: _Reads, seen: Numbers, replaced_by: Numbers, facts
         seen: int64[reads], the version that each saw.
         replaced_by: int64[versions], who wrote and replaced each; -1: nobody did both.
     """
-    versions, first = np.unique(seen, return_index=True)
-    is_wrong = replaced_by[versions] >= 0
-    for version, at in zip(versions[is_wrong].tolist(), first[is_wrong].tolist(), strict=True):
-        reader, writer, key = int(reads.number[at]), int(replaced_by[version]), int(reads.key[at])
+    wrong = np.flatnonzero((replaced_by[seen] >= 0) & (replaced_by[seen] != reads.number))
+    for at in wrong[np.unique(seen[wrong], return_index=True)[1]].tolist():
+        reader, writer, key = int(reads.number[at]), int(replaced_by[seen[at]]), int(reads.key[at])
         summary = f"{facts.who(reader)} saw {facts.name(key)} as it was in the middle of a transaction of "
         facts.found(INTERMEDIATE_READ, f"{summary}{facts.who(writer)}", key, reader, writer)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers._kernels.transactions import flatten, number_all
-from kingslayer.history import OK, History
+from kingslayer.history import OK, History, Operation
 from kingslayer.lines import events_at
 from kingslayer.op import Op, freeze_all
 
@@ -47,12 +49,43 @@ class Transactions(NamedTuple):
     """The transactions of a history, in the order of their invocations.
 
     Attributes:
-        history: of transactions alone. Their numbers are the rows of its columns.
+        history: of transactions alone.
         parts: their writes, and the reads of those that succeeded. Of others, nobody knows what they read.
+        rows: int64[transactions], by the number of each, its row in the columns of the history.
+        of_lists: they append to lists. Otherwise they write registers.
+        initial: what each key held at first.
+        is_complete: they include all writes. Otherwise a value that nobody wrote proves nothing.
     """
 
     history: History
     parts: Parts
+    rows: Numbers
+    of_lists: bool
+    initial: Any = None
+    is_complete: bool = True
+
+    def operation(self, number: int) -> Operation:
+        """Return the events of a transaction."""
+        return self.history.operation(int(self.rows[number]))
+
+    def numbers_of(self, events: Iterable[Op]) -> Numbers:
+        """Return the transactions that some events invoke."""
+        every, indexes = self.history.events, {event.index for event in events if event.type == "invoke"}
+        places = [bisect_left(every, index, key=attrgetter("index")) for index in indexes]
+        return np.flatnonzero(np.isin(self.history.columns.invoke[self.rows], places))
+
+    def without(self, keys: Sequence[int]) -> Transactions:
+        """Return the same transactions without their parts on some keys."""
+        return self._replace(parts=self.parts.chosen(~np.isin(self.parts.key, keys))) if keys else self
+
+    def only(self, numbers: Numbers) -> Transactions:
+        """Return some of the transactions, with new numbers. If all keep a level, then so do these."""
+        numbers = np.unique(numbers)
+        parts = self.parts.chosen(np.isin(self.parts.number, numbers))
+        used, key = np.unique(parts.key, return_inverse=True)
+        keys = [parts.keys[at] for at in used.tolist()]
+        parts = parts._replace(number=np.searchsorted(numbers, parts.number), key=key, keys=keys)
+        return self._replace(parts=parts, rows=self.rows[numbers], is_complete=False)
 
 
 def transactions_of(history: History, write: str) -> Transactions:
@@ -72,7 +105,8 @@ def transactions_of(history: History, write: str) -> Transactions:
         parts = _parts([event.value for event in events], write)
     except (KeyError, TypeError, ValueError):
         raise _malformed(history, events, write) from None
-    return Transactions(history, parts if is_known.all() else parts.chosen(~parts.is_read | is_known[parts.number]))
+    parts = parts if is_known.all() else parts.chosen(~parts.is_read | is_known[parts.number])
+    return Transactions(history, parts, np.arange(len(columns)), write == "append")
 
 
 def _parts(transactions: Sequence[Any], write: str) -> Parts:

@@ -1,7 +1,7 @@
 """What registers prove about transactions. Each value is written once, so a read shows whose write it saw.
 
-The order of the versions is seldom known. It is known where a transaction read one version and wrote the next one, and
-where the level asks for the order of a process or of real time. No other order is assumed: it might be wrong.
+The order of the versions is known where a transaction read one version and wrote the next one, and where the level asks
+for the order of a process or of real time. No other order is assumed here: `write_order` and `visibility` infer it.
 """
 
 from __future__ import annotations
@@ -12,15 +12,12 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from kingslayer.checkers.transactions.facts import Facts, Versions
+from kingslayer.checkers.transactions.facts import Facts, Versions, Writes
 from kingslayer.checkers.transactions.levels import ABORTED_READ, INTERMEDIATE_READ, INTERNAL, Edge, Level
 from kingslayer.checkers.transactions.records import Numbers, Parts, Transactions, numbered
 from kingslayer.checkers.transactions.succession import successions
 from kingslayer.checkers.words import show
-from kingslayer.op import freeze_all, thaw
-
-INITIAL = None
-"""The version that a key has before its first write."""
+from kingslayer.op import freeze, freeze_all, thaw
 
 
 class _Table(NamedTuple):
@@ -35,6 +32,7 @@ class _Table(NamedTuple):
         values: hashable.
         writer: int64[versions]; -1: no transaction here.
         is_initial: bool[versions].
+        part: int64[parts], the place in Parts.
     """
 
     number: Numbers
@@ -46,6 +44,7 @@ class _Table(NamedTuple):
     values: Sequence[Any]
     writer: Numbers
     is_initial: NDArray[np.bool_]
+    part: Numbers
 
     def value(self, version: int) -> str:
         """Return the value of a version for messages."""
@@ -60,16 +59,16 @@ def facts_of_registers(transactions: Transactions, level: Level) -> Facts:
         level: whose anomalies are looked for.
     """
     facts = Facts(transactions)
-    table = _table(transactions.parts, facts)
+    table = _table(transactions.parts, transactions.initial, facts)
     if facts.undecided:
         is_decided = ~np.isin(transactions.parts.key, [*facts.undecided])
-        table = _table(transactions.parts.chosen(is_decided), facts)
+        table = _table(transactions.parts.chosen(is_decided), transactions.initial, facts)
     if len(table.number):
         _depend(table, facts, level)
     return facts
 
 
-def _table(parts: Parts, facts: Facts) -> _Table:
+def _table(parts: Parts, initial: Any, facts: Facts) -> _Table:
     """Number the versions, and take note of the keys whose writes cannot be told apart."""
     value, values = numbered(freeze_all(parts.values))
     count = max(len(values), 1)
@@ -78,16 +77,16 @@ def _table(parts: Parts, facts: Facts) -> _Table:
     writes = version[~parts.is_read]
     writer = np.full(len(versions), -1)
     writer[writes] = parts.number[~parts.is_read]
-    is_initial = np.array([value is INITIAL for value in values], np.bool_)[value_of]
+    is_initial = value_of == (values.index(freeze(initial)) if freeze(initial) in values else -1)
     order = np.lexsort((parts.key, parts.number))
     columns = (parts.number[order], parts.key[order], parts.is_read[order], version[order])
-    table = _Table(*columns, key_of, value_of, values, writer, is_initial)
+    table = _Table(*columns, key_of, value_of, values, writer, is_initial, order)
     for again in np.flatnonzero(np.bincount(writes, minlength=len(versions)) > 1).tolist():
         key = int(key_of[again])
         why = f"{table.value(again)} was written to {facts.name(key)} twice, so nobody can tell whose it is"
         facts.undecided.setdefault(key, why)
     for key in key_of[is_initial & (writer >= 0)].tolist():
-        facts.undecided[key] = f"null was written to {facts.name(key)}, and it also stands for a key without a value"
+        facts.undecided[key] = f"{show(initial)} was written to {facts.name(key)}, and it is also the initial value"
     return table
 
 
@@ -101,10 +100,21 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     writes = writes[np.diff(visit[writes], append=-1) != 0]
     reads = _reads(table, facts, is_first, version[writes], level)
     writes = writes[facts.committed[number[writes]]]
-    is_written = np.zeros(int(visit[-1]) + 1, np.bool_)
-    is_written[visit[writes]] = True
+    write_of = np.full(int(visit[-1]) + 1, -1)
+    write_of[visit[writes]] = writes
+    earlier = reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
+    facts.graph.add(table.writer[version[earlier]], number[earlier], Edge.WW, key[earlier])
+    is_written = write_of >= 0
     is_update = is_written[visit[reads]] & is_first[reads]
+    if INTERNAL not in level.others:  # who saw several versions may have replaced any of them
+        is_update &= ~np.isin(visit[reads], visit[reads[1:][np.diff(version[reads]) * ~is_first[reads[1:]] != 0]])
     updates = reads[is_update]
+    replaced = np.full(len(write_of), -1)
+    replaced[visit[updates]] = version[updates]
+    facts.writes = number[writes], key[writes]
+    facts.unordered = Writes(*facts.writes, version[writes], replaced[visit[writes]])
+    facts.is_foreign = (table.writer < 0) & ~table.is_initial
+    facts.by_part = np.argsort(table.part[reads], kind="stable")
 
     # Every write replaced the initial version. Those that replaced another one follow from there.
     initial = np.full(int(key.max()) + 1, -1)
@@ -128,18 +138,19 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
         level: whether a transaction can see several versions of a key. Otherwise its first read counts.
     """
     number, key, is_read, version, writer = (*table[:4], table.writer)
-    seen_before = np.append(-1, version[:-1])
-    is_wrong = is_read & np.where(is_first, writer[version] == number, seen_before != version)
-    for at in np.flatnonzero(is_wrong).tolist():
-        value, name = table.value(int(version[at])), facts.name(int(key[at]))
-        summary = f"{facts.who(int(number[at]))} read {value} from {name}, which contradicts the "
-        facts.found(INTERNAL, f"{summary}rest of its transaction", int(key[at]), int(number[at]))
-    is_good = is_first & ~is_wrong
-    if INTERNAL not in level.others:
-        writes = np.cumsum(~is_read)
-        begin = np.maximum.accumulate(np.where(is_first, np.arange(len(is_first)), 0))
-        is_good |= is_wrong & ~is_first & is_read[begin] & (writes == writes[begin]) & (writer[version] != number)
-    reads = np.flatnonzero(is_read & is_good)
+    written_at = np.full(len(writer), -1)
+    written_at[version[~is_read]] = np.flatnonzero(~is_read)
+    is_own = writer[version] == number
+    is_future = is_own & (written_at[version] > np.arange(len(number)))
+    is_wrong = is_read & ~is_first & (np.append(-1, version[:-1]) != version)
+    for at in np.flatnonzero(is_wrong | is_future).tolist():
+        value, of, who = table.value(int(version[at])), int(key[at]), int(number[at])
+        if is_future[at]:
+            facts.found_future(value, of, who)
+        else:
+            summary = f"{facts.who(who)} read {value} from {facts.name(of)}, which contradicts the "
+            facts.found(INTERNAL, f"{summary}rest of its transaction", of, who)
+    reads = np.flatnonzero(is_read & ~is_own & (is_first | (INTERNAL not in level.others)))
     seen, first = np.unique(version[reads], return_index=True)
     writers = writer[seen]
     facts.were_seen(writers[writers >= 0])
@@ -156,7 +167,7 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
         one, reader = int(seen[strange[0]]), int(number[reads[first[strange[0]]]])
         facts.found_strange(len(strange), table.value(one), int(table.key_of[one]), reader)
     is_known = np.ones(len(writer), np.bool_)
-    is_known[seen[has_failed | is_strange]] = False
+    is_known[seen[has_failed]] = False
     return reads[is_known[version[reads]]]
 
 

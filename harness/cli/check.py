@@ -11,6 +11,7 @@ import click
 
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
+from kingslayer.harness.cli.model_options import model_options, take_model
 from kingslayer.quoting import command_line
 from kingslayer.terminal import say
 
@@ -34,18 +35,7 @@ RENAME = click.option(
 
 @click.command("check")
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(path_type=Path))
-@click.option(
-    "--model",
-    default="",
-    metavar="NAME",
-    help="What the history must agree with, such as cas-register. By default what the run's workload promises.",
-)
-@click.option(
-    "--consistency",
-    default="",
-    metavar="LEVEL",
-    help="Which isolation transactions must have, such as serializable. By default strict-serializable.",
-)
+@model_options
 @FORM
 @RENAME
 @click.option(
@@ -79,8 +69,6 @@ RENAME = click.option(
 @options.AS_JSON
 def check(
     paths: tuple[Path, ...],
-    model: str,
-    consistency: str,
     form: str,
     renames: tuple[str, ...],
     time_limit: float | None,
@@ -103,9 +91,12 @@ def check(
     if report and report.exists() and paths[0].exists() and report.samefile(paths[0]):
         raise UsageError(f"{report}: the report would overwrite the history", "choose another file with --report")
     choices["renames"] = Renames.parse(renames)
+    model, consistency, of_model = take_model(choices)
     found = {}
     for path in dict.fromkeys(paths):
-        summary, history = check(path, model, time_limit, output.warn, form, Choices(**choices), consistency)
+        summary, history = check(
+            path, model, time_limit, output.warn, form, Choices(**choices), consistency, **of_model
+        )
         found[str(path)] = summary
         if not as_json:
             output.result(summary, history, title=str(path) if len(paths) > 1 else "")

@@ -233,8 +233,7 @@ class TxnRwRegister(Workload):
         return [(f, key, None if value == 0 else value) for f, key, value in parts]
 
     def checkers(self) -> Sequence[Checker]:
-        levels = self._options.consistency_models.replace("strong-serializable", "strict-serializable").split(",")
-        return [checker_for(self.model, consistency=level.strip(), is_complete=True) for level in levels]
+        return [checker_for(self.model, consistency=self._options.consistency_models)]
 
 
 class TxnListAppend(TxnRwRegister):

@@ -115,6 +115,7 @@ MODULES = {
     "kingslayer.checkers.maelstrom.answers": "kingslayer.checkers.objects.answers",
     "kingslayer.checkers.maelstrom.convergence": "kingslayer.checkers.objects.convergence",
     "kingslayer.checkers.maelstrom.kafka": "kingslayer.checkers.objects.kafka",
+    "kingslayer.checkers.transactions.invariants": "kingslayer.checkers.transactions.long_fork",
     "kingslayer.clock": "kingslayer.time_format",
     "kingslayer.clusters.backends.memory": "kingslayer.clusters.backends.in_process",
     "kingslayer.clusters.systems.coordinator.bugs": "kingslayer.coordinator.bugs",
@@ -201,6 +202,7 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.protocols:Probe": Adapted("kingslayer.parts:Arrivals", "Probe"),
     # c82282b
     "kingslayer.config:MAELSTROM": "kingslayer.harness.maelstrom.options:SYSTEM",
+    "kingslayer.checkers.transactions.invariants:Bank": "kingslayer.checkers.transactions.bank:Bank",
     "kingslayer.harness.cluster:Cluster": "kingslayer.harness.cluster.cluster:Cluster",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.

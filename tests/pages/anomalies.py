@@ -14,9 +14,8 @@ from pathlib import Path
 import msgspec
 
 from kingslayer import workloads
-from kingslayer.checkers import checker_for, of_every_run
+from kingslayer.checkers import of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
-from kingslayer.checkers.transactions.levels import LEVELS
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history import History
@@ -43,8 +42,7 @@ def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
             checkers = workloads.find(workload)({}).checkers() if workload else of_every_run()
         yield kind, [each for each in checkers if not isinstance(each, FacetRule)], History(events)
     for name, kind, example in models.rows():
-        checker = checker_for("list-append", consistency=name) if name in LEVELS else checker_for(name)
-        yield kind, [checker], History(models.history(example).events, timing=UNTIMED)
+        yield kind, [models.checker_of(name)], History(models.history(example).events, timing=UNTIMED)
 
 
 def examples() -> dict[str, AnomalyView]:

@@ -21,9 +21,9 @@ CREATED: Final[dict[str, tuple[str, tuple[type, ...]]]] = {
     "multi-register": ("write", (dict,)),
     "kv": ("put", (str,)),
     **dict.fromkeys(("counter", "counter-bounds"), ("add", (int, float))),
-    "set": ("add", (list,)),
+    **dict.fromkeys(("set", "set-full", "set-final"), ("add", (list,))),
     "append": ("append", (list,)),
-    **dict.fromkeys(("fifo-queue", "unordered-queue", "priority-queue"), ("enqueue", (list,))),
+    **dict.fromkeys(("fifo-queue", "unordered-queue", "priority-queue", "total-queue"), ("enqueue", (list,))),
     "stack": ("push", (list,)),
 }
 """By model: the operation that creates an object, and the types of its value. A list is created element by element."""

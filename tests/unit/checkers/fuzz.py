@@ -53,7 +53,8 @@ from tests.unit.checkers.object_specs import (
     UnorderedQueueSpec,
 )
 from tests.unit.checkers.random_histories import small_history as register_history
-from tests.unit.checkers.transaction_oracle import CHECKERS, TRIED, agree
+from tests.unit.checkers.transaction_histories import try_one
+from tests.unit.checkers.transaction_oracle import CHECKERS
 
 _BATCH = 200
 _CROWDED = 1
@@ -174,7 +175,7 @@ def _crowded(choose: Choose) -> None:
 def _transactions(write: str, choose: Choose) -> None:
     rng = random.Random(choose(1 << 40))
     for _ in range(_TRANSACTIONS):
-        agree(write, rng.choice(TRIED), rng)
+        try_one(write, rng)
 
 
 def _keyspaces(choose: Choose) -> None:

@@ -14,6 +14,7 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.transactions.levels import LEVELS
 from kingslayer.history import History
 from kingslayer.op import Op
+from kingslayer.protocols import Checker
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference-models.md"
 OPERATION = re.compile(r"(?:(?P<process>\d+) )?(?:(?P<type>info|fail) )?(?:@(?P<revision>\d+) )?(?P<rest>.*)")
@@ -65,8 +66,14 @@ def history(example: str) -> History:
     return History([Op(at, at, op.process, op.type, op.f, value=op.value) for at, op in enumerate(events)])
 
 
+def checker_of(name: str) -> Checker:
+    """Return the checker of a model or a level, as it checks a file."""
+    if name in LEVELS:
+        return checker_for("list-append", consistency=name)
+    return checker_for(name, allow_negative_balances=False) if name == "bank" else checker_for(name)
+
+
 @pytest.mark.parametrize(("name", "anomaly", "example"), [*rows()])
 def test_each_example_shows_its_anomaly(name: str, anomaly: str, example: str) -> None:
     """The checker gives it the name that stands beside it."""
-    checker = checker_for("list-append", consistency=name) if name in LEVELS else checker_for(name)
-    assert anomaly in [found.kind for found in checker.check(history(example)).anomalies]
+    assert anomaly in [found.kind for found in checker_of(name).check(history(example)).anomalies]

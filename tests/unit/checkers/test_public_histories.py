@@ -33,6 +33,9 @@ def _entries() -> list[Any]:
 _WITHOUT_EVIDENCE = {"mongodb-v0-ack-rollback-10.edn", "mongodb-v0-ack-rollback-11.edn", "counter.edn"}
 """No operation succeeded, or nobody read a value. Their sources call them valid; here they are unknown."""
 
+_WRONGLY_PASSED = {"rw-register.json"}
+"""A transaction reads a value that nobody wrote. elle-cli calls the file valid."""
+
 _WITHOUT_CLIENTS = {"mongodb-v0-ack-rollback-.edn"}
 """The file has events of the nemesis alone."""
 
@@ -51,5 +54,6 @@ def test_a_public_history_gets_its_verdict(path: Path, model: str, expected: boo
     else:
         form = "porcupine-log" if path.match("porcupine/jepsen/*") else "auto"
         summary, _ = check(path, model, _LIMIT_S, warnings.append, form)
+        expected = expected and path.name not in _WRONGLY_PASSED
         right = "unknown" if path.name in _WITHOUT_EVIDENCE else "valid" if expected else "invalid"
         assert (summary.verdict, warnings) == (right, [])

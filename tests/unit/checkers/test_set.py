@@ -110,7 +110,7 @@ def test_nothing_happened() -> None:
 @pytest.mark.parametrize(
     ("kind", "bad", "good"),
     [
-        ("lost element", ["add 1 : [-]", "read [] :    [-]"], ["add 1 :  [-]", "read [] : [--]"]),
+        ("lost element", ["add 1 : [-]", "read [] :    [-]"], ["add 1 :  [-]", "add 2 : [-]", "read [2] : [--]"]),
         (
             "lost element",
             ["add 1 : [-]", "add 2 : [-]", "read [2] :    [-]"],
@@ -119,7 +119,7 @@ def test_nothing_happened() -> None:
         (
             "element vanished",
             ["add 1 : [", "read [1] : [-]", "read [] :    [-]"],
-            ["add 1 : [", "read [1] : [-]", "read [] :  [-]"],
+            ["add 1 : [", "add 2 : [", "read [1] : [-]", "read [2] :  [-]"],
         ),
         ("duplicate element", ["add 1 : [-]", "read [1,1] :    [-]"], ["add 1 : [-]", "read [1] :    [-]"]),
     ],

@@ -8,11 +8,12 @@ from typing import Any, NamedTuple
 import pytest
 
 from kingslayer.checkers.transactions.checker import ListAppend, RwRegister
-from kingslayer.checkers.transactions.invariants import Bank, LongFork
+from kingslayer.checkers.transactions.long_fork import LongFork
 from kingslayer.errors import HistoryError, UsageError
 from kingslayer.history import History
 from kingslayer.op import Op
-from tests.unit.checkers.transaction_oracle import CHECKERS, TRIED, Tried, agree, history_of
+from tests.unit.checkers.transaction_histories import try_one
+from tests.unit.checkers.transaction_oracle import CHECKERS, Tried, history_of
 
 
 class Case(NamedTuple):
@@ -60,9 +61,23 @@ CASES = [
          ["append x 1", "append x 2", "r x 2", "r x 2 1"], "read-uncommitted"),
     Case("inconsistent order", ["append x 1, append x 2", "append x 3", "r x 2 1 3"],
          ["append x 1, append x 2", "append x 3", "r x 1 2 3"], "read-uncommitted"),
-    Case("internal contradiction", ["r x 1, append x 1"], ["r x, append x 1"], "snapshot-isolation", "read-committed"),
-    Case("internal contradiction", ["append x 1, r x 1 1"], ["append x 1, r x 1"],
-         "snapshot-isolation", "read-committed"),
+    Case("future read", ["r x 1, append x 1"], ["r x, append x 1"], "read-committed", "read-uncommitted"),
+    Case("duplicate element", ["append x 1, r x 1 1"], ["append x 1, r x 1"], "read-uncommitted"),
+    Case("internal contradiction", ["append x 1, r x 1 1"], ["append x 1, r x 1"], "read-atomic"),
+    Case("inconsistent order", ["append x 1, append x 2", "r x 2"], ["append x 1, append x 2", "r x 1 2"],
+         "read-uncommitted"),
+    Case("value never written", ["append x 1", "r x 1 7"], ["append x 1", "r x 1"], "read-uncommitted"),
+    Case("lost update", ["r x, append x 1", "r x, r x, append x 2"], ["r x, append x 1", "r x 1, r x 1, append x 2"],
+         "cursor-stability", "causal"),
+    Case("fractured read", ["append x 1, append y 1", "r y 1, r x"], ["append x 1, append y 1", "r y 1, r x 1"],
+         "monotonic-atomic-view", "cursor-stability"),
+    Case("fractured read", ["append x 1, append y 1", "r x, r y 1"], ["append x 1, append y 1", "r x, r y"],
+         "read-atomic", "monotonic-atomic-view"),
+    Case("causality violation", ["append x 1", "r x 1, append y 2", "r y 2, r x"],
+         ["append x 1", "r x 1, append y 2", "r y 2, r x 1"], "causal-cerone", "read-atomic"),
+    Case("causality violation", ["append x 1", "r x"], ["append x 1", "r x 1"], "causal", "causal-cerone", True),
+    Case("read skew (G-single)", ["append x 1, append y 1", "append y 2", "r x, r y 1 2"],
+         ["append x 1, append y 1", "append y 2", "r x 1, r y 1 2"], "consistent-view", "causal"),
     Case("duplicate element", ["append x 1", "r x 1 1"], ["append x 1", "r x 1"], "read-uncommitted"),
     Case("aborted read (G1a)", ["fail: append x 1", "r x, r x 1"], ["fail: append x 1", "r x, r x"],
          "read-committed", "read-uncommitted"),
@@ -129,16 +144,18 @@ def test_elements_of_any_kind() -> None:
     for wrong in ([[1], 1], [[True]]):
         assert ListAppend().check(each(appends, [["r", "x", [[1], True, 1]]], [["r", "x", wrong]])).status == "invalid"
     short = each([["append", "x", 1], ["append", "x", 2]], [["r", "x", [1, 2]]], [["r", "x", [True]]])
-    assert ListAppend("read-uncommitted").check(short).status == "valid"  # nobody has appended true
+    assert ListAppend("read-uncommitted").check(short).status == "invalid"  # nobody has appended true
     assert ListAppend().check(short).status == "invalid"
 
 
-def test_elements_that_nobody_appended_prove_nothing() -> None:
+def test_a_part_of_a_history_may_show_elements_that_nobody_appended() -> None:
     """They may have been there before the history begins, twice as well."""
-    assert ListAppend().check(each([["r", "x", [9, 9]]])).status == "valid"
+    verdict = ListAppend(is_complete=False).check(each([["r", "x", [9, 9]]]))
+    assert verdict.status == "valid"
+    assert verdict.reasons[0].startswith("2 values were read that no transaction here had written")
 
 
-@pytest.mark.parametrize("checker", [ListAppend(is_complete=True), RwRegister(is_complete=True)])
+@pytest.mark.parametrize("checker", [ListAppend(), RwRegister()])
 def test_a_complete_history_has_no_invented_values(checker: ListAppend) -> None:
     """A write of unknown outcome explains its own value, and no other."""
     for value, kinds in ((5, []), (6, ["value never written"])):
@@ -169,10 +186,7 @@ def test_what_nobody_can_decide() -> None:
         "unknown",
         ('1 was appended to "x" twice, so nobody can tell whose it is',),
     )
-    strange = ListAppend().check(transactions(["r x 7"]))
-    assert strange.status == "valid"
-    assert strange.reasons[0].startswith("1 value was read that no transaction here had written")
-    wrong = History([Op(0, 0, 0, "invoke", "txn", value=[["r", "x"]])])
+    wrong = History([Op(0, 0, 0, "invoke", "txn", value=[["w", "x"]])])
     with pytest.raises(HistoryError, match="is not a transaction"):
         RwRegister().check(wrong)
     with pytest.raises(UsageError, match="no level of isolation is called 'good'"):
@@ -183,7 +197,7 @@ def test_a_key_that_nobody_can_decide_hides_no_other() -> None:
     """Only the lists to which an element was appended twice prove nothing."""
     lines = ["append x 1, r y 2", "append y 2, r x 1", "fail: append z 7", "append z 7"]
     assert ListAppend().check(transactions(lines)).status == "invalid"
-    assert ListAppend().check(transactions(lines[1:])).status == "unknown"
+    assert ListAppend().check(transactions(["append x 1", *lines[1:]])).status == "unknown"
 
 
 def test_a_register_does_not_show_the_future() -> None:
@@ -204,47 +218,6 @@ def test_keys_of_any_kind_are_written_as_json() -> None:
         assert f"T1 read {text} before T2 wrote it" in anomaly.summary
 
 
-@pytest.mark.parametrize(
-    ("seen", "status"),
-    [
-        ("#{0 9, 1 11}", "valid"),
-        ("#{0 9, 1 10}", "invalid"),
-        ("#{0 9.5, 1 10.5}", "refused"),
-        ("#{[1 2] 9, [2 2] 11}", "refused"),
-        ("#{0 10, 1 nil}", "refused"),
-    ],
-)
-def test_balances_are_integers(seen: str, status: str) -> None:
-    """A map from a file of EDN is read as a whole, or refused."""
-    events = []
-    for process, value in enumerate(("#{0 10, 1 10}", seen)):
-        events += [Op(2 * process, 0, process, "invoke", "read")]
-        events += [Op(2 * process + 1, 0, process, "ok", "read", value=value)]
-    if status == "refused":
-        with pytest.raises(HistoryError, match="no map from accounts to integers"):
-            Bank().check(History(events))
-    else:
-        assert Bank().check(History(events)).status == status
-
-
-def test_a_bank_needs_reads() -> None:
-    """Without any, nothing is proved."""
-    assert Bank().check(History([Op(0, 0, 0, "invoke", "transfer")])).status == "unknown"
-
-
-@pytest.mark.parametrize(("second", "status"), [({"a": 7, "b": 3}, "valid"), ({"a": 7, "b": 4}, "invalid")])
-def test_a_bank_keeps_its_total(second: dict[str, int], status: str) -> None:
-    """Two reads of the same accounts have one total."""
-    told: list[Any] = [{"a": 5, "b": 5}, {"a": 1}, second]
-    events = [Op(0, 0, 9, "invoke", "transfer")]
-    for number, value in enumerate(told):
-        events += [Op(2 * number + 1, number, number, "invoke", "read")]
-        events += [Op(2 * number + 2, number, number, "ok", "read", value=value)]
-    verdict = Bank().check(History(events))
-    assert verdict.status == status
-    assert [anomaly.witness for anomaly in verdict.anomalies] == [(1, 2, 5, 6)] * (status == "invalid")
-
-
 @pytest.mark.parametrize(("fourth", "status"), [("r x 1, r y 1", "valid"), ("r x, r y 1", "invalid")])
 def test_reads_agree_on_the_order_of_writes(fourth: str, status: str) -> None:
     """Of two reads of the same keys, one sees all that the other one sees."""
@@ -261,7 +234,7 @@ def test_reads_agree_on_the_order_of_writes(fourth: str, status: str) -> None:
 @pytest.mark.parametrize("write", CHECKERS)
 @pytest.mark.parametrize("seed", range(2))
 def test_random_histories_against_the_oracle(write: str, seed: int) -> None:
-    """The checker forbids nothing that some order explains. For lists, it allows nothing else."""
+    """The checker forbids nothing that some order explains. It allows nothing else."""
     random = Random(seed)
-    verdicts = {agree(write, random.choice(TRIED), random) for _ in range(200)}
+    verdicts = {try_one(write, random) for _ in range(100)}
     assert verdicts == {"valid", "invalid"}

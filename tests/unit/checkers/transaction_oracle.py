@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import cache
 from itertools import chain, combinations, permutations
 from random import Random
 from typing import Any, NamedTuple
 
 from kingslayer.checkers.transactions.checker import ListAppend, RwRegister
-from kingslayer.checkers.transactions.levels import LEVELS
+from kingslayer.checkers.transactions.levels import DECIDED
 from kingslayer.history import History
 from kingslayer.op import Op
 
 KEYS = "xy"
 CHECKERS: dict[str, type[ListAppend]] = {"append": ListAppend, "w": RwRegister}
-TRIED = [level for level in LEVELS if not level.startswith("read-")]
+TRIED = [*DECIDED]
 """The levels that the oracle knows."""
 
 
@@ -38,8 +37,8 @@ class Tried(NamedTuple):
 
 
 def small_history(random: Random, write: str) -> list[Tried]:
-    """Return two to four transactions, which see each other's writes more or less as they should."""
-    count = random.randint(2, 4)
+    """Return two to five transactions, which see each other's writes more or less as they should."""
+    count = random.randint(2, 5)
     versions: dict[str, list[Any]] = {key: [] for key in KEYS}
     order = sorted(chain(range(count), range(count)), key=lambda _: random.random())
     if random.random() < 0.3:  # one after the other
@@ -64,11 +63,25 @@ def small_history(random: Random, write: str) -> list[Tried]:
                 versions[key][at:at] = values
         begin, end = (place for place, each in enumerate(order) if each == number)
         tried.append(Tried(parts, begin, end, outcome, number))
+    if random.random() < 0.3:
+        misread(random, write, tried)
     free = random.random() < 0.5  # transactions that do not overlap can be of one process
     return sorted(
         (each._replace(process=0) if free and not _overlaps(each, tried) else each for each in tried),
         key=lambda each: each.begin,
     )
+
+
+def misread(random: Random, write: str, tried: Sequence[Tried]) -> None:
+    """Change the answer of one read to values that anybody wrote to its key, at any time."""
+    parts = [part for each in tried for part in each.parts]
+    if reads := [part for part in parts if part[0] == "r"]:
+        read = random.choice(reads)
+        written = [value for f, key, value in parts if f != "r" and key == read[1]]
+        if write == "w":
+            read[2] = random.choice([None, *written])
+        else:
+            read[2] = random.sample(written, min(len(written), random.randint(0, 2)))
 
 
 def _overlaps(one: Tried, others: Sequence[Tried]) -> bool:
@@ -88,100 +101,165 @@ def history_of(tried: Sequence[Tried]) -> History:
     return History([events[place] for place in sorted(events)])
 
 
-def allows(level: str, tried: Sequence[Tried]) -> bool:
+def allows(level: str, write: str, tried: Sequence[Tried]) -> bool:
     """Return whether some order explains what the transactions read."""
+    if "snapshot" in level or "serializable" in level:
+        return _can_run(level, write, [each for each in tried if each.outcome != "fail"])
     unknown = [each for each in tried if each.outcome == "info"]
     certain = [each for each in tried if each.outcome == "ok"]
-    for count in range(len(unknown) + 1):
-        for happened in combinations(unknown, count):
-            if any(_explains(level, order) for order in _orders(level, [*certain, *happened])):
+    subsets = (some for count in range(len(unknown) + 1) for some in combinations(unknown, count))
+    orders = (order for some in subsets for order in permutations([*certain, *some]))
+    return any(_explains(level, write, order, tried) for order in orders)
+
+
+def _must_precede(level: str, one: Tried, other: Tried) -> bool:
+    in_session = "session" in level or level == "causal"
+    is_ordered = one.process == other.process if in_session else level.startswith(("strong", "strict"))
+    return is_ordered and one.outcome == "ok" and one.end < other.begin
+
+
+def _written(each: Tried, key: Any, until: int | None = None) -> list[Any]:
+    return [value for f, name, value in each.parts[:until] if f != "r" and name == key]
+
+
+def _can_run(level: str, write: str, tried: Sequence[Tried]) -> bool:
+    """Try every order of starts and commits. A transaction reads what was committed before its start."""
+    keys = sorted({key for each in tried for _, key, _ in each.parts})
+    changes = [{key for key in keys if _written(each, key)} for each in tried]
+
+    def after(values: Sequence[Any], more: Sequence[Any]) -> tuple[Any, ...]:
+        return (*values, *more) if write == "append" else (*values, *more)[-1:]
+
+    def may_start(number: int, running: frozenset[int], done: frozenset[int], store: tuple[Any, ...]) -> bool:
+        each = tried[number]
+        if any("snapshot" not in level or changes[number] & changes[other] for other in running):
+            return False
+        if any(_must_precede(level, other, each) for at, other in enumerate(tried) if at not in done):
+            return False
+        return each.outcome != "ok" or all(
+            after(store[keys.index(key)], _written(each, key, at)) == tuple(_listed(value))
+            for at, (f, key, value) in enumerate(each.parts)
+            if f == "r"
+        )
+
+    @cache
+    def can_finish(running: frozenset[int], done: frozenset[int], store: tuple[Any, ...]) -> bool:
+        waiting = [number for number in range(len(tried)) if number not in running | done]
+        if not running and all(tried[number].outcome == "info" for number in waiting):
+            return True
+        for number in running:
+            changed = tuple(after(old, _written(tried[number], key)) for key, old in zip(keys, store, strict=True))
+            if can_finish(running - {number}, done | {number}, changed):
                 return True
-    return False
+        return any(may_start(at, running, done, store) and can_finish(running | {at}, done, store) for at in waiting)
+
+    return can_finish(frozenset(), frozenset(), ((),) * len(keys))
 
 
-Moment = tuple[Tried, bool]
-"""The start (False) or the commit (True) of a transaction."""
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [] if value is None else [value]
 
 
-def _orders(level: str, committed: Sequence[Tried]) -> Iterator[Sequence[Moment]]:
-    """Yield every order of starts and commits that the level allows."""
-    if "snapshot" not in level:
-        for order in permutations(committed):
-            yield [(each, is_commit) for each in order for is_commit in (False, True)]
-        return
-    for numbers in _starts_and_commits(len(committed)):
-        yield [(committed[number], is_commit) for number, is_commit in numbers]
+class _Read(NamedTuple):
+    """A read, by places in the order of commits. `source` wrote what it saw; -1: nobody."""
+
+    reader: int
+    part: int
+    key: Any
+    source: int
 
 
-@cache
-def _starts_and_commits(count: int) -> Sequence[Sequence[tuple[int, bool]]]:
-    """Return every order in which `count` transactions can start and commit."""
-    moments = [(number, is_commit) for number in range(count) for is_commit in (False, True)]
-    return [
-        order
-        for order in permutations(moments)
-        if all(order.index((number, False)) < order.index((number, True)) for number in range(count))
-    ]
-
-
-def _explains(level: str, order: Sequence[Moment]) -> bool:
-    """Replay an order: each transaction reads what was committed before its start, and its own writes."""
-    place = {(id(each), is_commit): number for number, (each, is_commit) in enumerate(order)}
-    committed = [each for each, is_commit in order if is_commit]
-    in_real_time = "strict" in level or level.startswith("strong-snapshot")
-    for one in committed:
-        for other in committed:
-            is_ordered = in_real_time or ("session" in level and one.process == other.process)
-            must = is_ordered and one.outcome == "ok" and one.end < other.begin
-            if must and place[id(one), True] > place[id(other), False]:
-                return False
-    state: dict[str, list[Any]] = {key: [] for key in KEYS}
-    snapshots: dict[int, dict[str, list[Any]]] = {}
-    changed = dict.fromkeys(KEYS, -1)
-    for number, (each, is_commit) in enumerate(order):
-        if not is_commit:
-            snapshots[id(each)] = {key: list(values) for key, values in state.items()}
-            continue
-        view = snapshots[id(each)]
-        for f, key, value in each.parts:
-            if f != "r":
-                view[key].append(value)
-                if changed[key] > place[id(each), False]:
-                    return False  # somebody else has changed it since the snapshot
-            elif each.outcome == "ok" and value != (
-                view[key] if isinstance(value, list) else view[key][-1] if view[key] else None
-            ):
-                return False
-        for key in {key for f, key, _ in each.parts if f != "r"}:
-            state[key], changed[key] = view[key], number
-    return True
-
-
-def agree(write: str, level: str, random: Random) -> str:
-    """Compare the checker with the oracle on a random history, and return the verdict."""
-    tried = small_history(random, write)
-    verdict = CHECKERS[write](level).check(history_of(tried))
-    is_allowed = allows(level, tried)
-    assert verdict.status == "valid" or not is_allowed, f"{level}: {tried}\n{verdict}"
-    is_certain = write == "append" and not _has_unseen_order(tried)
-    assert not is_certain or verdict.status == "invalid" or is_allowed, f"{level}: {tried}"
-    return verdict.status
-
-
-def _has_unseen_order(tried: Sequence[Tried]) -> bool:
-    """Return whether several transactions appended to a list what nobody else read, so that their order is unknown."""
-    seen = {
-        element
-        for each in tried
-        for f, key, value in each.parts
-        if f == "r" and each.outcome == "ok" and isinstance(value, list)
-        for element in value
-        if ["append", key, element] not in each.parts
-    }
-    unseen = Counter(
-        key
-        for each in tried
-        if each.outcome != "fail"
-        for key in {key for f, key, value in each.parts if f == "append" and value not in seen}
+def _explains(level: str, write: str, order: Sequence[Tried], tried: Sequence[Tried]) -> bool:
+    """Return whether an order of commits fits a level without snapshots, by the axioms of Biswas and Enea."""
+    if any(_must_precede(level, late, early) for early, late in combinations(order, 2)):
+        return False
+    reads = []
+    for place, each in enumerate(order):
+        for at, (f, key, value) in enumerate(each.parts):
+            if f == "r" and each.outcome == "ok":
+                if "uncommitted" in level:
+                    if not _fits_dirty(write, order, tried, place, at):
+                        return False
+                elif (source := _source(write, order, place, at)) is None:
+                    return False
+                elif source != place:
+                    reads.append(_Read(place, at, key, source))
+                own, seen = _written(each, key, at), _listed(value)
+                last = own if write == "append" else own[-1:]
+                if level in ("read-atomic", "causal", "causal-cerone") and own and seen[-len(last) :] != last:
+                    return False
+    if level == "cursor-stability":
+        return not _has_lost_update(write, order, reads)
+    return all(
+        known <= read.source
+        for read in reads
+        for known in _known(level, order, reads, read)
+        if known >= 0 and _written(order[known], read.key)
     )
-    return any(count > 1 for count in unseen.values())
+
+
+def _source(write: str, order: Sequence[Tried], place: int, at: int) -> int | None:
+    """Return whose committed version a read saw, or its own place; None if there is no such version."""
+    _, key, value = order[place].parts[at]
+    own, seen = _written(order[place], key, at), _listed(value)
+    versions: dict[int, list[Any]] = {-1: []}
+    whole: list[Any] = []
+    for other in range(place):
+        if values := _written(order[other], key):
+            whole = versions[other] = [*whole, *values] if write == "append" else values[-1:]
+    for source, version in versions.items():
+        if seen == version or (write == "append" and seen == [*version, *own]):
+            return source
+    partly = [[*whole, *own[: at + 1]] if write == "append" else [own[at]] for at in range(len(own))]
+    return place if seen in partly else None
+
+
+def _fits_dirty(write: str, order: Sequence[Tried], tried: Sequence[Tried], place: int, at: int) -> bool:
+    """Return whether a read of anybody's writes fits the order of the writes."""
+    each = order[place]
+    _, key, value = each.parts[at]
+    later = _written(each, key)[len(_written(each, key, at)) :]
+    if write == "w":
+        writers = [other for other in tried if other.outcome != "fail" and value in _written(other, key)]
+        if any(other not in order for other in writers):
+            return False
+        return not later or all(_written(other, key)[-1:] != [value] for other in order[place + 1 :])
+    if {*later} & {*value}:
+        return True
+    own = _written(each, key, at)
+    value = value[: -len(own)] if own and value[-len(own) :] == own else value
+    whole = [element for other in order if other.outcome == "ok" for element in _written(other, key)]
+    seen = [element for element in value if element in whole]
+    return seen == whole[: len(seen)]
+
+
+def _has_lost_update(write: str, order: Sequence[Tried], reads: Sequence[_Read]) -> bool:
+    """Return whether two transactions saw one and the same version of a key, and wrote the key."""
+    updates = []
+    for place, key in {(read.reader, read.key) for read in reads if _written(order[read.reader], read.key)}:
+        own = [read for read in reads if (read.reader, read.key) == (place, key)]
+        is_first = write == "append" or not _written(order[place], key, own[0].part)
+        if is_first and len({read.source for read in own}) == 1:
+            updates.append((key, own[0].source))
+    return len({*updates}) < len(updates)
+
+
+def _known(level: str, order: Sequence[Tried], reads: Sequence[_Read], read: _Read) -> set[int]:
+    """Return the transactions whose writes a read must see."""
+    if level == "monotonic-atomic-view":
+        return {other.source for other in reads if other.reader == read.reader and other.part < read.part}
+    if level == "read-atomic":
+        return {other.source for other in reads if other.reader == read.reader}
+    known = {read.reader}
+    for place in range(read.reader, -1, -1) if "causal" in level else ():
+        if place in known:
+            known |= {other.source for other in reads if other.reader == place}
+            known |= {other for other in range(place) if _must_precede(level, order[other], order[place])}
+    return known - {read.reader}
+
+
+def agree(write: str, level: str, tried: Sequence[Tried]) -> str:
+    """Compare the checker with the oracle in both directions, and return the verdict."""
+    verdict = CHECKERS[write](level).check(history_of(tried))
+    assert verdict.status == ("valid" if allows(level, write, tried) else "invalid"), f"{level}: {tried}\n{verdict}"
+    return verdict.status

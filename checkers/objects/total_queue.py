@@ -1,0 +1,88 @@
+"""The checker of queues that deliver at least once, which Jepsen calls total-queue."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy as np
+
+from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.models.model import unreadable
+from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, name_of
+from kingslayer.checkers.words import DRAIN, show
+from kingslayer.history import NEVER_COMPLETES
+
+
+class TotalQueue(ObjectChecker):
+    """What goes in comes out, in any order and any number of times. Each key is a queue, empty at first.
+
+    Operations: as those of FifoQueue.
+
+    Detects:
+
+    - "never enqueued": a value came out that nobody tried to enqueue;
+    - "lost element": an enqueue had succeeded before the queue was last found empty, and its value never came out.
+
+    Cannot detect: wrong orders and repeated deliveries. A value that never came out makes the verdict unknown if it may
+    still be in the queue, or if a dequeue of unknown outcome may have taken it.
+
+    Cost: linear.
+
+    Why it is sound: a value that went in before the queue was empty has come out, so some client must have got it. For
+    a queue that delivers again after a timeout, the last drain must come late enough.
+    """
+
+    model = "total-queue"
+    fs = ("enqueue", "dequeue", DRAIN)
+    engine = "counts"
+    proved = "Each value that was enqueued came out at least once, and nothing else came out."
+
+    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+        """Return the first anomaly of a queue, or None.
+
+        Raises:
+            HistoryError: a drain did not return a list.
+            NotEligible: nobody knows what became of a value.
+        """
+        tried, taken = item.tried("enqueue"), Counter[Any]()
+        for value, at in _removed(item):
+            if name_of(value) not in tried:
+                summary = f"{item.process(at)} dequeued {show(value)}, but nobody tried to enqueue it"
+                return item.finding("never enqueued", summary, [at])
+            taken[name_of(value)] += 1
+        missing = []
+        puts = item.of("enqueue", certain=True)
+        puts = puts[np.argsort(item.ret[puts])]
+        for value, at in zip(item.values(item.asked[puts]), puts.tolist(), strict=True):
+            taken[name_of(value)] -= 1
+            missing += [at] if taken[name_of(value)] < 0 else []
+        if not missing:
+            return None
+        takes = item.of("dequeue", certain=True)
+        empty = np.append(
+            item.of(DRAIN, certain=True), takes[[each is None for each in item.values(item.answered[takes])]]
+        )
+        last, value = int(empty.max(initial=-1)), show(item.invocation(missing[0]).value)
+        lost = [at for at in missing if last >= 0 and item.ret[at] < item.invoke[last]]
+        if not lost:
+            raise NotEligible(f"{value} never came out, and nobody found the queue empty afterwards: end with a drain")
+        if len(lost) <= len(item.of("dequeue", certain=False)) or np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
+            raise NotEligible(f"{value} never came out, but a dequeue or a drain of unknown outcome may have taken it")
+        summary = f"{item.did(lost[0])}, and {item.process(last)} found the queue empty later, but it never came out"
+        more = f". In all, {len(lost):,} values never came out" if len(lost) > 1 else ""
+        return item.finding("lost element", f"{summary}{more}", [lost[0], last])
+
+
+def _removed(item: Object) -> Iterator[tuple[Any, int]]:
+    """Yield each value that came out, and the operation that returned it."""
+    takes, drains = item.of("dequeue", certain=True), item.of(DRAIN, certain=True)
+    for value, at in zip(item.values(item.answered[takes]), takes.tolist(), strict=True):
+        if value is not None:
+            yield value, at
+    for values, at in zip(item.values(item.answered[drains]), drains.tolist(), strict=True):
+        if not isinstance(values, list | tuple | None):
+            raise unreadable(item.completion(at), "a list of values")
+        yield from ((value, at) for value in values or ())

@@ -1,0 +1,152 @@
+"""The checker `bank`: transfers never change the total of all accounts."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from fractions import Fraction
+from typing import Any, Final, NamedTuple
+
+from kingslayer.checkers.edn_maps import as_dict
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.transactions.levels import refuse_levels
+from kingslayer.checkers.words import show
+from kingslayer.history import History, Operation
+from kingslayer.op import freeze
+from kingslayer.verdict import Verdict
+
+Amount = int | Fraction
+
+_NUMBER: Final = re.compile(r"#?(-?\d{1,100}(?:\.\d{1,100})?(?:[eE][+-]?\d\d?)?|-?\d{1,100}/[1-9]\d{0,99})[MN]?")
+"""A number in a text: SQL drivers return NUMERIC so, and a history holds the decimals and ratios of EDN so."""
+_ROUNDING: Final = Fraction(1, 10**12)
+"""Floating-point balances may have drifted by this share of their size."""
+
+
+class _Read(NamedTuple):
+    """What a read returned.
+
+    Attributes:
+        balances: by account; None for nil.
+        slack: by how much rounding may have changed the total.
+    """
+
+    operation: Operation
+    balances: dict[str, Amount | None]
+    total: Amount
+    slack: Amount
+
+
+class Bank:
+    """Accounts between which clients transfer money. Each key is a bank.
+
+    Operations: `read` returns a map from each account to its balance, or a list of the balances. The others are
+    transfers, and do not count.
+
+    Detects, as Jepsen's `bank` does:
+
+    - "wrong total": a read has another total than the given one, or than most reads;
+    - "wrong accounts": a read has other accounts than most reads, or a balance of nil;
+    - "negative balance", unless that is allowed.
+
+    Cannot detect: a wrong balance where the total is right. Without a given total: money that was lost before the
+    first read.
+
+    Cost: linear.
+
+    Why it is sound: a transfer takes from one account what it gives to another one. So if each read sees all accounts
+    in a state between transactions, all totals are equal. Decimals are added exactly.
+
+    Args:
+        total_amount: of each bank; None: it is not known.
+        allow_negative_balances: False if transfers check the balance first.
+    """
+
+    model = "bank"
+
+    def __init__(
+        self,
+        consistency: str = "",
+        *,
+        total_amount: float | Fraction | None = None,
+        allow_negative_balances: bool = True,
+        **_: object,
+    ) -> None:
+        refuse_levels(self.model, consistency)
+        self.name = self.model
+        self._total = None if total_amount is None else Fraction(str(total_amount))
+        self._allows_negative = allow_negative_balances
+
+    def check(self, history: History) -> Verdict:
+        """Decide the history.
+
+        Raises:
+            HistoryError: a read returned no balances.
+        """
+        banks: dict[Any, list[_Read]] = defaultdict(list)
+        for operation in history.operations(("read",)):
+            if operation.answer:
+                banks[freeze(operation.invocation.key)].append(_read(history, operation))
+        found = [finding for reads in banks.values() for finding in self._findings(reads)]
+        ends = [read.operation.ret for reads in banks.values() for read in reads if read.balances]
+        first = next((each.invoke for each in history.operations(("transfer",)) if each.outcome != "fail"), -1)
+        if not found and max(ends, default=-1) <= first:
+            reason = f"no operation read the accounts{' after a transfer began' if ends else ''}"
+            return Verdict(status="unknown", engine=self.name, reasons=(reason,))
+        total = "the same total" if self._total is None else f"the total {_shown(self._total)}"
+        proved = f"All reads saw the same accounts and {total}"
+        proved += "." if self._allows_negative else ", and no negative balance."
+        return verdict_of(self.name, found, engine=self.name, proved=proved)
+
+    def _findings(self, reads: Sequence[_Read]) -> Iterator[Finding]:
+        ((kind, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)
+        usual = next(read for read in reads if (frozenset(read.balances), read.total) == kind)
+        for read in reads:
+            own, both, who = [read.operation], [usual.operation, read.operation], read.operation.who
+            wrong: list[tuple[str, str, list[Operation]]] = []
+            if nil := [account for account, balance in read.balances.items() if balance is None]:
+                wrong.append(("wrong accounts", f"{who} saw nil as the balance of account {nil[0]}", own))
+            elif others := sorted(read.balances.keys() ^ usual.balances.keys()):
+                saw, did = ("saw", "did not") if others[0] in read.balances else ("did not see", "did")
+                wrong.append(
+                    ("wrong accounts", f"{who} {saw} account {others[0]}, but {usual.operation.who} {did}", both)
+                )
+            total = f"{who} saw {_shown(read.total)} in all accounts together, but"
+            if self._total is not None:
+                if abs(read.total - self._total) > read.slack:
+                    wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", own))
+            elif abs(read.total - usual.total) > read.slack + usual.slack:
+                wrong.append(("wrong total", f"{total} {usual.operation.who} saw {_shown(usual.total)}", both))
+            debts = [
+                (account, amount) for account, amount in read.balances.items() if amount and amount + read.slack < 0
+            ]
+            if debts and not self._allows_negative:
+                summary = f"{who} saw {_shown(debts[0][1])} in account {debts[0][0]}. If the bank allows that, add "
+                wrong.append(("negative balance", f"{summary}--allow-negative-balances", own))
+            for name, summary, operations in wrong:
+                yield Finding(name, summary, events_of(*operations), wrong=read.operation)
+
+
+def _read(history: History, operation: Operation) -> _Read:
+    answer = operation.answer
+    assert answer is not None
+    value = [] if answer.value is None else answer.value
+    told = {str(at): each for at, each in enumerate(value)} if isinstance(value, list | tuple) else as_dict(value)
+    if told is None or not all(each is None or _is_number(each) for each in told.values()):
+        raise history.malformed(answer, f"{show(answer.value)} is no map from accounts to numbers, nor a list of them")
+    balances = {account: None if each is None else _amount(each) for account, each in told.items()}
+    inexact = sum(abs(Fraction(each)) for each in told.values() if type(each) is float)
+    return _Read(operation, balances, sum(each or 0 for each in balances.values()), inexact and inexact * _ROUNDING)
+
+
+def _is_number(value: Any) -> bool:
+    return type(value) is int or (type(value) in (float, str) and _NUMBER.fullmatch(str(value)) is not None)
+
+
+def _amount(value: float | str) -> Amount:
+    return value if type(value) is int else Fraction(str(value).strip("#MN"))
+
+
+def _shown(amount: Amount) -> str:
+    return str(amount.numerator if amount.denominator == 1 else float(amount))

@@ -1,0 +1,76 @@
+"""Decides whether transactions keep a level. `explanation` says why they do not."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts
+from kingslayer.checkers.transactions.levels import DECIDED, OF_LEVELS, READ_SKEW, Edge, Level
+from kingslayer.checkers.transactions.lists import facts_of_lists
+from kingslayer.checkers.transactions.records import Numbers, Transactions
+from kingslayer.checkers.transactions.registers import facts_of_registers
+from kingslayer.checkers.transactions.search import Effort
+from kingslayer.checkers.transactions.visibility import check_sight
+from kingslayer.checkers.transactions.write_order import WriteOrder
+from kingslayer.verdict import Status
+
+QUICK_STEPS: Final = 1000
+"""The first search gets so many steps for each transaction."""
+
+
+class Decision(NamedTuple):
+    """Whether some transactions keep a level.
+
+    Attributes:
+        status: unknown if the effort was spent.
+        facts: what the reads show.
+        findings: the anomalies of single keys that the level forbids.
+        near: if the status rests on an inferred order of writes, the transactions at which the inference ended.
+    """
+
+    status: Status
+    facts: Facts
+    findings: list[Finding]
+    near: Numbers | None = None
+
+
+def facts_of(transactions: Transactions, level: Level) -> Facts:
+    """Return what the reads show, and the order that the level asks for."""
+    facts = (facts_of_lists if transactions.of_lists else facts_of_registers)(transactions, level)
+    facts.in_order(level.order)
+    return facts
+
+
+def decide(transactions: Transactions, level: Level, effort: Effort) -> Decision:
+    """Look at each key, then for cycles of the known dependencies, and then for an order of the other writes."""
+    facts = facts_of(transactions, level)
+    findings = [each for each in facts.findings if each.kind in level.others or each.kind not in OF_LEVELS]
+    findings = [each for each in findings if transactions.is_complete or each.kind != NEVER_WRITTEN]
+    if findings or (dag := facts.graph.dag(level.cycles[-1], level.order, facts.end)) is None:
+        return Decision("invalid", facts, findings)
+    if READ_SKEW in level.cycles and len(facts.unordered.number):
+        order = WriteOrder(facts, dag)
+        status = _searched(order, transactions, level, effort)
+        return Decision(status, facts, [], None if status == "valid" else order.near())
+    if level.sight and READ_SKEW not in level.cycles:
+        status, near = check_sight(facts, dag, level, effort)
+        return Decision(status, facts, [], near)
+    return Decision("valid", facts, [])
+
+
+def _searched(order: WriteOrder, transactions: Transactions, level: Level, effort: Effort) -> Status:
+    """Return whether there is an order of the writes.
+
+    The search starts from the order of the completions, and most histories need little of it. In a file that lists one
+    process after the other, that order tells nothing. So before a long search, stronger levels are tried: they
+    leave fewer choices, and an order that fits one of them fits this level too.
+    """
+    quick = effort._replace(steps=min(effort.steps, QUICK_STEPS * len(transactions.rows)))
+    if (status := order.search(quick)) != "unknown":
+        return status
+    in_sessions = level._replace(order=level.order or Edge.PROCESS)
+    for stronger in (in_sessions, level._replace(cycles=DECIDED["serializable"].cycles)):
+        if stronger != level and decide(transactions, stronger, quick).status == "valid":
+            return "valid"
+    return order.search(effort) if order.prune(effort) else "invalid"

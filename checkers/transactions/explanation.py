@@ -1,0 +1,154 @@
+"""Explains an anomaly that rests on an inferred order of writes: finds a few transactions that prove it, and tells why.
+
+Nothing here changes a verdict. Each smaller set of transactions is decided again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import permutations
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.transactions.cycles import introduced, kind_of, names_of, told
+from kingslayer.checkers.transactions.decision import decide, facts_of
+from kingslayer.checkers.transactions.facts import Facts
+from kingslayer.checkers.transactions.graph import Graph, Step
+from kingslayer.checkers.transactions.levels import DECIDED, READ_SKEW, WRITE_SKEW, Edge, Level, Sight, Stage
+from kingslayer.checkers.transactions.records import Numbers, Transactions
+from kingslayer.checkers.transactions.search import Effort
+
+FRACTURED_READ: Final = "fractured read"
+CAUSALITY: Final = "causality violation"
+_KINDS: Final = {Sight.EARLIER: FRACTURED_READ, Sight.SOURCES: FRACTURED_READ, Sight.CAUSES: CAUSALITY}
+
+TRY_STEPS: Final = 2_000_000
+"""The steps of a search that only serves to say more about an anomaly."""
+_WORK_MAX: Final = 400_000
+"""Shrinking ends when it has looked at so many transactions. A try counts as _WORK_PER_TRY more."""
+_WORK_PER_TRY: Final = 400
+_TOLD_MAX: Final = 12
+"""The proof is told for so many transactions."""
+
+
+class _Order(NamedTuple):
+    """The statement that one transaction committed before another one that wrote one of its keys."""
+
+    first: int
+    second: int
+
+    @property
+    def opposite(self) -> _Order:
+        return _Order(self.second, self.first)
+
+
+class _Proof(NamedTuple):
+    """Orders that are impossible, each with the cycle that it would close, and the cycle that their opposites close."""
+
+    impossible: dict[_Order, list[Step]]
+    cycle: list[Step]
+
+
+def ruled_out(transactions: Transactions, level: Level, deadline_s: float) -> list[str]:
+    """Return the weakest levels that the transactions break, among those that `level` implies."""
+    found: list[str] = []
+    for name, each in DECIDED.items():
+        is_open = level.implies(each) and not any(each.implies(DECIDED[other]) for other in found)
+        if is_open and (each == level or decide(transactions, each, Effort(TRY_STEPS, deadline_s)).status == "invalid"):
+            found.append(name)
+    return found
+
+
+def explained(transactions: Transactions, level: Level, near: Numbers, deadline_s: float) -> Finding:
+    """Return the anomaly.
+
+    Args:
+        transactions: that break the level.
+        level: of isolation.
+        near: some transactions near the anomaly.
+        deadline_s: after this time, by time.monotonic, the witness stays as large as it is.
+    """
+    few = _shrunk(transactions, level, near, Effort(TRY_STEPS, deadline_s))
+    level = next((DECIDED[name] for name in ruled_out(few, level, deadline_s)), level)
+    facts, count = facts_of(few, level), len(few.rows)
+    stage = WRITE_SKEW if WRITE_SKEW in level.cycles else READ_SKEW
+    proof = _shortest_proof(facts, stage, level.order) if count <= _TOLD_MAX else None
+    names, cycles = names_of(range(count)), [*proof.impossible.values(), proof.cycle] if proof else []
+    if proof:
+        sentences = [
+            f"Suppose that {names[first]} committed before {names[second]}. Then {told(facts, steps, names)}. "
+            f"So {names[second]} committed before {names[first]}. "
+            for (first, second), steps in proof.impossible.items()
+        ]
+        why = f"{''.join(sentences)}{'But then ' if sentences else ''}{told(facts, proof.cycle, names)}"
+    else:
+        why = f"no order of their writes explains what these {count:,} transactions read"
+    events = events_of(*map(facts.operation, names))
+    kind = _KINDS.get(level.sight) or kind_of(stage, cycles, level.order)
+    wrong = next(
+        (facts.operation(step.source) for steps in cycles[::-1] for step in steps if step.kind is Edge.RW), None
+    )
+    return Finding(kind, f"{why}. {introduced(facts, names)}", events, wrong=wrong)
+
+
+def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Effort) -> Transactions:
+    """Return few transactions that break the level: take more and more around `near`, then leave out what can go."""
+    numbers, near = np.arange(len(transactions.rows)), np.unique(near)
+    after = np.minimum(np.searchsorted(near, numbers), len(near) - 1)
+    by_distance = np.argsort(np.minimum(abs(near[after] - numbers), abs(near[after - 1] - numbers)), kind="stable")
+    size = 16
+    while size < len(numbers) and not effort.is_late():
+        if decide(some := transactions.only(by_distance[:size]), level, effort).status == "invalid":
+            transactions = some
+            break
+        size *= 4
+    work, size = 0, len(transactions.rows)
+    while size > 1:
+        size, end = (size + 1) // 2, len(transactions.rows)
+        while end > 0 and work < _WORK_MAX and not effort.is_late():
+            some = transactions.only(np.r_[: max(end - size, 0), end : len(transactions.rows)])
+            if decide(some, level, effort).status == "invalid":
+                transactions = some
+            work, end = work + len(some.rows) + _WORK_PER_TRY, end - size
+    return transactions
+
+
+def _shortest_proof(facts: Facts, stage: Stage, order: Edge) -> _Proof | None:
+    """Return a proof without a needless step; None if it takes more than one assumption at a time."""
+    writes = zip(*(column.tolist() for column in facts.writes), strict=True)
+    orders = sorted({_Order(one, other) for (one, key), (other, same) in permutations(writes, 2) if key == same})
+    proof = _proof(facts, stage, order, orders)
+    for each in [*proof.impossible][::-1] if proof else ():
+        proof = proof and (_proof(facts, stage, order, [kept for kept in proof.impossible if kept != each]) or proof)
+    return proof
+
+
+def _proof(facts: Facts, stage: Stage, order: Edge, orders: Sequence[_Order]) -> _Proof | None:
+    """Rule out some of these orders, one after the other, until their opposites close a cycle."""
+    graph, impossible = facts.graph, dict[_Order, list[Step]]()
+
+    def refuted() -> Iterator[tuple[_Order, list[Step]]]:
+        for each in orders:
+            if each not in impossible:
+                yield from ((each, steps) for steps in _assuming(facts, graph, each).cycles(stage, order))
+
+    while not (cycle := next(graph.cycles(stage, order), None)):
+        if not (found := next(refuted(), None)):
+            return None
+        impossible[found[0]] = found[1]
+        graph = _assuming(facts, graph, found[0].opposite)
+    return _Proof(impossible, cycle)
+
+
+def _assuming(facts: Facts, graph: Graph, order: _Order) -> Graph:
+    """Return a graph with the dependencies that follow from an order of two writers."""
+    key, writer, reader, seen, *_ = facts.versions
+    graph = graph.copy()
+    numbers, keys = facts.writes
+    both = np.intersect1d(keys[numbers == order.first], keys[numbers == order.second])
+    graph.add(order.first, order.second, Edge.WW, both)
+    is_replaced = (writer[seen] == order.first) & np.isin(key[seen], both)
+    graph.add(reader[is_replaced], order.second, Edge.RW, key[seen[is_replaced]])
+    return graph

@@ -1,0 +1,69 @@
+"""The checker `long-fork`: all reads agree on the order of the writes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Any
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.transactions.levels import refuse_levels
+from kingslayer.checkers.transactions.records import transactions_of
+from kingslayer.checkers.words import show
+from kingslayer.history import History, Operation
+from kingslayer.op import freeze, thaw
+from kingslayer.verdict import Verdict
+
+
+class LongFork:
+    """Keys that are written once each, and read in groups.
+
+    Operations: transactions such as [["w", key, value]] and [["r", key, value], ["r", other, null]], whatever their
+    names are.
+
+    Detects: "read skew (G-nonadjacent)", also called long fork: of two reads of the same keys, each sees a write that
+    the other one does not.
+
+    Cannot detect: anything else. `rw-register` finds more.
+
+    Cost: O(n log n).
+
+    Why it is sound: a key is written once. So in every order of the transactions, one of two reads sees all that the
+    other one sees.
+    """
+
+    model = "long-fork"
+
+    def __init__(self, consistency: str = "", *, initial: Any = None, **_: object) -> None:
+        refuse_levels(self.model, consistency)
+        self.name = self.model
+        self._initial = freeze(initial)
+
+    def check(self, history: History) -> Verdict:
+        """Decide the history.
+
+        Raises:
+            HistoryError: an operation is no such transaction.
+        """
+        parts = transactions_of(history, "w").parts
+        reads: dict[int, dict[Any, Any]] = defaultdict(dict)  # by transaction, what it read from each key
+        for number, key, value in zip(parts.number.tolist(), parts.key.tolist(), parts.values, strict=True):
+            reads[number][parts.keys[key]] = value
+        for number in parts.number[~parts.is_read].tolist():
+            reads.pop(number, None)
+        groups: dict[Any, list[tuple[frozenset[Any], Operation]]] = defaultdict(list)
+        for number, seen in reads.items():
+            keys = frozenset(key for key, value in seen.items() if freeze(value) != self._initial)
+            groups[frozenset(seen)].append((keys, history.operation(number)))
+        found = [finding for reads in groups.values() for finding in _forks(reads)]
+        return verdict_of(self.name, found, engine=self.name, proved="All reads agree on the order of the writes.")
+
+
+def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:
+    """Compare each read with the next larger one. If no two of these differ, no others do."""
+    for (fewer, one), (more, other) in pairwise(sorted(reads, key=lambda read: len(read[0]))):
+        if not fewer <= more:
+            mine, theirs = (show(thaw(min(keys, key=str))) for keys in (fewer - more, more - fewer))
+            summary = f"{one.who} saw the write to {mine} and not that to {theirs}, and {other.who} saw the opposite"
+            yield Finding("read skew (G-nonadjacent)", summary, events_of(one, other))

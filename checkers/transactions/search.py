@@ -1,0 +1,145 @@
+"""The search for an order in which no two intervals of a group overlap.
+
+Of two such intervals, one comes first. The search looks only at pairs that overlap in its present order, and assumes
+one of the two answers. If that closes a cycle, it learns which assumptions cannot hold together, as a SAT solver learns
+clauses (Marques-Silva and Sakallah, "GRASP", 1999). Most cycles have a single assumption, so the opposite is certain.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from kingslayer.checkers._kernels.intervals import Order
+from kingslayer.verdict import Status
+
+Pair = tuple[int, int]
+"""The statement that one interval comes before another one."""
+
+_STEPS_PER_PAIR: Final = 50
+"""A statement costs about as much time as so many steps of the kernel."""
+
+
+class Effort(NamedTuple):
+    """What a decision may use.
+
+    Attributes:
+        steps: of the search. They are the same on every machine.
+        deadline_s: by time.monotonic.
+    """
+
+    steps: float = math.inf
+    deadline_s: float = math.inf
+
+    def is_late(self) -> bool:
+        """Return whether the time is over."""
+        return time.monotonic() >= self.deadline_s
+
+
+class Search:
+    """One search.
+
+    Args:
+        order: the graph and its intervals. The search changes it.
+
+    Attributes:
+        last: the intervals at which the search ended without an order.
+    """
+
+    def __init__(self, order: Order) -> None:
+        self._order = order
+        self.last: Sequence[int] = ()
+        self._steps = 0
+        self._trail: list[Pair] = []  # all statements that hold, in their order
+        self._assumed: list[int] = []  # the places of the assumptions among them
+        self._depth: dict[Pair, int] = {}  # of each statement, how many assumptions there were
+        self._reasons: dict[Pair, Sequence[Pair]] = {}  # of each statement, those that it follows from
+        self._conflicts: dict[Pair, list[Sequence[Pair]]] = defaultdict(list)  # by each of their statements
+
+    def run(self, effort: Effort) -> Status:
+        """Return whether there is such an order. After "unknown", the search can go on with more effort."""
+        while pair := self._order.overlap():
+            if self._steps + self._order.steps > effort.steps or effort.is_late():
+                self.last = pair
+                return "unknown"
+            self._assumed.append(len(self._trail))
+            if not self._resolve(self._state(pair, ())):
+                return "invalid"
+        return "valid"
+
+    def certain(self) -> Sequence[Pair]:
+        """Take back all assumptions, and return the statements that remain."""
+        if self._assumed:
+            self._take_back(0)
+        return self._trail
+
+    def know(self, pairs: Iterable[Pair]) -> bool:
+        """Add statements that need no assumption. Return False if they contradict what is certain."""
+        self.certain()
+        return all(self._resolve(self._state(pair, ())) for pair in pairs)
+
+    def _resolve(self, conflict: Sequence[Pair] | None) -> bool:
+        """Learn from conflicts until none is left. Return False at one that needs no assumption."""
+        while conflict:
+            if not self._assumed:
+                self.last = [interval for each in conflict for interval in each]
+                return False
+            (one, other), reasons = self._learn(conflict)
+            conflict = self._state((other, one), reasons)
+        return True
+
+    def _state(self, pair: Pair, reasons: Sequence[Pair]) -> Sequence[Pair] | None:
+        """Add a statement and all that follows from it. Return statements that contradict each other, or None."""
+        holds, waiting = self._depth, [(pair, reasons)]
+        for pair, reasons in waiting:
+            if pair in holds:
+                continue
+            if pair[::-1] in holds:
+                return [pair[::-1], *reasons]
+            holds[pair], self._reasons[pair] = len(self._assumed), reasons
+            self._trail.append(pair)
+            self._steps += _STEPS_PER_PAIR
+            if cycle := self._order.add(*pair):
+                return cycle
+            for conflict in self._conflicts.get(pair, ()):
+                self._steps += _STEPS_PER_PAIR
+                missing = [each for each in conflict if each not in holds]
+                if not missing:
+                    return conflict
+                if len(missing) == 1 and missing[0][::-1] not in holds:
+                    waiting.append((missing[0][::-1], [each for each in conflict if each in holds]))
+        return None
+
+    def _learn(self, conflict: Sequence[Pair]) -> tuple[Pair, Sequence[Pair]]:
+        """Take back assumptions. Return a statement that is wrong, and the remaining ones that it contradicts."""
+        depth, trail = self._depth, self._trail
+        latest: set[Pair] = set()  # those that need the last assumption
+        earlier: dict[Pair, int] = {}
+        backwards = reversed(trail)
+        while True:
+            for each in conflict:
+                if depth[each] == len(self._assumed):
+                    latest.add(each)
+                elif depth[each]:
+                    earlier[each] = depth[each]
+            wrong = next(each for each in backwards if each in latest)
+            latest.remove(wrong)
+            if not latest:
+                break
+            conflict = self._reasons[wrong]
+        if earlier:
+            learned = (wrong, *earlier)
+            for each in learned:
+                self._conflicts[each].append(learned)
+        self._take_back(max(earlier.values(), default=0))
+        return wrong, [*earlier]
+
+    def _take_back(self, kept: int) -> None:
+        """Remove all but so many assumptions, and the statements that came after them."""
+        while len(self._trail) > self._assumed[kept]:
+            self._order.remove(self._trail[-1][0])
+            del self._depth[self._trail.pop()]
+        del self._assumed[kept:]

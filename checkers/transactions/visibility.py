@@ -1,0 +1,92 @@
+"""Whether each transaction sees all writes of the transactions that it knows of, at the levels below snapshots.
+
+If a transaction knows of a writer of a key, and reads the version of another writer, then that version is the later
+one. The level holds exactly if these orders and the dependencies form no cycle. See Biswas and Enea, "On the Complexity
+of Checking Transactional Consistency" (OOPSLA 2019), and Møldrup and Pavlogiannis, "AWDIT" (PLDI 2025).
+
+Sets of transactions are the bits of integers, by their places in a topological order.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from kingslayer.checkers.transactions.facts import Facts
+from kingslayer.checkers.transactions.graph import Dag, components
+from kingslayer.checkers.transactions.levels import Edge, Level, Sight
+from kingslayer.checkers.transactions.records import Numbers
+from kingslayer.checkers.transactions.search import Effort
+from kingslayer.verdict import Status
+
+BLOCK: Final = 8192
+"""So many writers are followed at a time. That bounds the memory."""
+
+
+def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[Status, Numbers]:
+    """Return whether the level holds, and some transactions near an anomaly if it does not.
+
+    Args:
+        facts: of the transactions.
+        dag: their dependencies, without those of kind RW.
+        level: says what a transaction knows of.
+        effort: after its time, the status is unknown.
+    """
+    places = _Places(facts, dag, level)
+    pairs: list[tuple[int, int]] = []
+    for low in range(0, len(dag.order), BLOCK):
+        if effort.is_late():
+            return "unknown", dag.order[low : low + 1]
+        for reader, known, writer in places.orders(low):
+            if writer < 0:  # nothing comes before the initial version
+                return "invalid", dag.order[[reader, known]]
+            pairs.append((known, writer))
+    earlier, later = dag.order[np.array(pairs, np.int64).reshape(-1, 2).T]
+    component = components(len(dag.order), np.append(dag.source, earlier), np.append(dag.target, later))
+    wrong = np.flatnonzero(component[earlier] == component[later])[:1]
+    return "invalid" if len(wrong) else "valid", np.append(earlier[wrong], later[wrong])
+
+
+class _Places:
+    """The reads and writes of the transactions, by their places."""
+
+    def __init__(self, facts: Facts, dag: Dag, level: Level) -> None:
+        self._sight = level.sight
+        place = np.append(np.argsort(dag.order), -1)
+        key, writer, reader, seen, *_ = facts.versions
+        kept = facts.by_part[~facts.is_foreign[seen[facts.by_part]]]
+        self._reads: list[list[tuple[int, int]]] = [[] for _ in dag.order]  # keys and writers, in the order of parts
+        columns = place[reader[kept]].tolist(), key[seen[kept]].tolist(), place[writer[seen[kept]]].tolist()
+        for who, of, by in zip(*columns, strict=True):
+            if by != who:
+                self._reads[who].append((of, by))
+        self._before: list[list[int]] = [[] for _ in dag.order]  # whom each knows of for other reasons than a read
+        source, target = facts.graph.edges(level.order | (Edge.WW if level.sight is Sight.DEPENDENCIES else 0))
+        for one, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
+            self._before[other].append(one)
+        self._writer, self._key = place[facts.writes[0]], facts.writes[1]
+
+    def orders(self, low: int) -> Iterator[tuple[int, int, int]]:
+        """Yield a reader, a writer of one block that it knows of, and the writer that it read that key from."""
+        writers: dict[int, int] = defaultdict(int)  # by key
+        is_near = (self._writer >= low) & (self._writer < low + BLOCK)
+        for who, key in zip(self._writer[is_near].tolist(), self._key[is_near].tolist(), strict=True):
+            writers[key] |= 1 << who - low
+        past: dict[int, int] = defaultdict(int)  # whom the readers of each transaction know of
+        done: dict[tuple[int, int], int] = {}  # by version, the writers that are known to be no later
+        for who in range(low, len(self._reads)):
+            reads, known = self._reads[who], 0
+            for other in self._before[who] + [by for _, by in reads if self._sight is not Sight.EARLIER]:
+                known |= past[other]
+            for key, by in reads:
+                known |= past[by]
+                if fresh := known & writers[key] & ~done.setdefault((key, by), past[by]):
+                    done[key, by] |= fresh
+                while fresh:
+                    last = low + fresh.bit_length() - 1
+                    yield who, last, by
+                    fresh &= ~past[last]
+            past[who] = (known if self._sight >= Sight.CAUSES else 0) | (1 << who - low if who < low + BLOCK else 0)

@@ -1,0 +1,86 @@
+"""Whether some order of the writes to each key explains the reads, at snapshot isolation and above.
+
+A transaction that read a version and wrote the key comes right after that version's writer. So the versions of a key
+form chains. Each chain lasts from its first write to the last read of its last version, and no other chain of the key
+may overlap it. At snapshot isolation, a transaction has two nodes: it reads at its start and writes at its commit.
+There, the chains must not overlap from their first start to their last commit either.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from kingslayer.checkers._kernels.intervals import Order
+from kingslayer.checkers.transactions.facts import Facts
+from kingslayer.checkers.transactions.graph import Dag, table
+from kingslayer.checkers.transactions.pruning import Intervals, implied
+from kingslayer.checkers.transactions.records import Numbers
+from kingslayer.checkers.transactions.search import Effort, Search
+from kingslayer.verdict import Status
+
+PRUNED_MAX: Final = 30_000
+"""Pruning is quadratic. It is done for graphs of up to so many nodes, and needs 100 MB then."""
+
+
+class WriteOrder:
+    """The search for such an order.
+
+    Args:
+        facts: without a lost update.
+        dag: their dependencies. The search changes its order.
+    """
+
+    def __init__(self, facts: Facts, dag: Dag) -> None:
+        self._dag = dag
+        self._intervals = begin, group, of, end = _intervals(facts, dag)
+        size, count = len(dag.order), len(begin)
+        tables = table(count, of, end), table(size, begin, np.arange(count)), table(size, end, of)
+        self._search = Search(Order(dag.order, table(size, dag.source, dag.target), begin, group, *tables))
+
+    def search(self, effort: Effort) -> Status:
+        """Return whether there is such an order. After "unknown", the search can go on with more effort."""
+        return self._search.run(effort)
+
+    def prune(self, effort: Effort) -> bool:
+        """Infer orders until nothing more follows. Return False if they contradict each other."""
+        is_small = max(len(self._dag.order), len(self._intervals.begin)) <= PRUNED_MAX
+        while (
+            is_small and not effort.is_late() and (pairs := implied(self._dag, self._intervals, self._search.certain()))
+        ):
+            if not self._search.know(pairs):
+                return False
+        return True
+
+    def near(self) -> Numbers:
+        """Return the transactions at which the search ended without an order."""
+        begin, _, of, end = self._intervals
+        return np.append(begin[[*self._search.last]], end[np.isin(of, self._search.last)]) // self._dag.width
+
+
+def _intervals(facts: Facts, dag: Dag) -> Intervals:
+    """Return the intervals of all chains."""
+    number, key, version, replaced = facts.unordered
+    written = np.full(len(facts.versions.key) + 1, -1)  # of each version, the place of its write
+    written[version] = np.arange(len(number))
+    written[-1] = -1
+    before = written[replaced]
+    head = np.where(before < 0, np.arange(len(number)), before)
+    while np.any(head != (further := head[head])):
+        head = further
+    is_tail = np.ones(len(number) + 1, np.bool_)
+    is_tail[before] = is_tail[-1] = False
+    tails = np.flatnonzero(is_tail)
+    first, last = number[head[tails]], number[tails]
+    group = np.unique(key[tails], return_inverse=True)[1]
+    read = written[facts.versions.seen]
+    is_of_tail = is_tail[read]
+    chains = np.arange(len(tails))
+    of = np.append(chains, (np.cumsum(is_tail) - 1)[read[is_of_tail]])
+    end = np.append(dag.commit(last), dag.start(facts.versions.reader[is_of_tail]))
+    if dag.width == 1:
+        return Intervals(first, group, of, end)
+    begin = np.append(dag.commit(first), dag.start(first))
+    more = len(tails)
+    return Intervals(begin, np.append(group, group + more), np.append(of, chains + more), np.append(end, end[:more]))
