@@ -114,13 +114,11 @@ class Bank:
                 )
             total = f"{who} saw {_shown(read.total)} in all accounts together, but"
             if self._total is not None:
-                if abs(read.total - self._total) > read.slack:
+                if _differ(read.total, self._total, read.slack):
                     wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", own))
-            elif abs(read.total - usual.total) > read.slack + usual.slack:
+            elif _differ(read.total, usual.total, read.slack + usual.slack):
                 wrong.append(("wrong total", f"{total} {usual.operation.who} saw {_shown(usual.total)}", both))
-            debts = [
-                (account, amount) for account, amount in read.balances.items() if amount and amount + read.slack < 0
-            ]
+            debts = [(name, each) for name, each in read.balances.items() if each and each + read.slack < 0]
             if debts and not self._allows_negative:
                 summary = f"{who} saw {_shown(debts[0][1])} in account {debts[0][0]}. If the bank allows that, add "
                 wrong.append(("negative balance", f"{summary}--allow-negative-balances", own))
@@ -138,6 +136,10 @@ def _read(history: History, operation: Operation) -> _Read:
     balances = {account: None if each is None else _amount(each) for account, each in told.items()}
     inexact = sum(abs(Fraction(each)) for each in told.values() if type(each) is float)
     return _Read(operation, balances, sum(each or 0 for each in balances.values()), inexact and inexact * _ROUNDING)
+
+
+def _differ(one: Amount, other: Amount, slack: Amount) -> bool:
+    return not other - slack <= one <= other + slack
 
 
 def _is_number(value: Any) -> bool:
