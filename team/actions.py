@@ -1,4 +1,4 @@
-"""What the commands `kingslayer team …` do. cli.py has their options."""
+"""What the commands `kingslayer team …` do that run other commands, or wait. cli.py has their options."""
 
 from __future__ import annotations
 
@@ -6,26 +6,27 @@ import asyncio
 import logging
 import os
 import signal
-import time
 from asyncio.subprocess import PIPE
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-import click
 import msgspec
 
 from kingslayer.errors import UsageError
-from kingslayer.team import commands, service
+from kingslayer.team import commands, places, service
 from kingslayer.team.calls import UnreachableError
 from kingslayer.team.claims import ClaimedTask
+from kingslayer.team.elections import POLL_S, replaced
 from kingslayer.team.guard import AGENT
 from kingslayer.team.keeping import LeaseLostError
-from kingslayer.team.leading import POLL_S, Leading, SteppedDownError, replaced
-from kingslayer.team.places import VARIABLE, default_folder, leader_file
+from kingslayer.team.leader_state import LeaderState
+from kingslayer.team.leading import Leading, SteppedDownError
+from kingslayer.team.places import EPOCH, LEADS, VARIABLE, default_folder, leader_file
 from kingslayer.team.team import Team, connect
-from kingslayer.team.view import shortened, status_lines, task_lines, text_of
+from kingslayer.team.view import shortened, text_of
 from kingslayer.terminal import say
 
 T = TypeVar("T")
@@ -40,21 +41,22 @@ RESPAWN_PAUSE_S: Final = 3.0
 RESPAWN_PAUSE_MAX_S: Final = 60.0
 DECIDED_S: Final = 10.0
 """How long a command waits for the outcome of an election."""
-LEADS: Final = "KINGSLAYER_LEADS"
-EPOCH: Final = "KINGSLAYER_EPOCH"
-"""The variables that tell a command which election its agent has won, and at which epoch."""
-LEADER: Final = "leader:"
-"""With the name of an election: what only its leader can do."""
+NOT_NOW: Final = os.EX_TEMPFAIL
+"""The exit code, 75, with which a command postpones its task."""
+LISTED_MAX: Final = 10
 
 
-def on_team(address: str, use: Callable[[Team], Coroutine[Any, Any, T]]) -> T:
-    """Do something with the team at an address, and return the result. Commands that it runs find the same team."""
-    if address:
-        os.environ[VARIABLE] = address
+def on_team(address: str, use: Callable[[Team], Coroutine[Any, Any, T]], project: str = "", name: str = "") -> T:
+    """Do something with a team, and return the result. Commands that it runs find the same team, wherever they go."""
 
     async def joined() -> T:
-        async with connect(address) as team:
-            return await use(team)
+        place = places.find(address, project)
+        async with connect(place.address, project=place.project, name=name) as team:
+            os.environ.update({VARIABLE: place.address, places.PROJECT: place.project})
+            try:
+                return await use(team)
+            except UnreachableError as error:
+                raise await _explained(team, error) from None
 
     try:
         return _run(joined())
@@ -62,83 +64,94 @@ def on_team(address: str, use: Callable[[Team], Coroutine[Any, Any, T]]) -> T:
         raise UsageError(f"{error.object!r} is no text in UTF-8", "is your terminal set to another encoding?") from None
 
 
-async def show(team: Team, *, as_json: bool) -> None:
-    """Print who leads, the tasks, and who is here."""
-    status = await team.status()
-    _print(status, status_lines(status), as_json=as_json)
-
-
-async def watch(team: Team) -> None:
-    """Repaint the status. While the service does not answer, say how old the last answer is, and name no leader."""
-    status, problem = await team.status(), ""
-    while True:
-        click.clear()
-        say("\n".join([*filter(None, [problem]), *status_lines(status)]))
-        await asyncio.sleep(WATCH_S)
-        try:
-            status, problem = await team.status(), ""
-        except UnreachableError as error:
-            status = msgspec.structs.replace(status, leaders=())
-            problem = f"{error.message}\nThis is as of {time.time() - status.at_s:.0f} s ago:"
-
-
-async def show_tasks(team: Team, *, as_json: bool) -> None:
-    """Print all tasks."""
-    tasks = await team.tasks()
-    _print(tasks, task_lines(tasks, time.time()), as_json=as_json)
+async def _explained(team: Team, error: UnreachableError) -> UnreachableError:
+    """Return a better error if the service does not answer because it has no majority."""
+    with suppress(UnreachableError):
+        if not (health := await team.health()).has_majority:
+            hint = "start the nodes that are down. If they are lost for good, see `kingslayer team serve --alone`"
+            return UnreachableError(f"the team's service cannot answer: {health.summary}", hint)
+    return error
 
 
 async def work(
     team: Team, command: Sequence[str], can: Sequence[str], steal_min: float, *, once: bool, wait: bool
 ) -> int:
     """Do tasks with a command, and return the exit code. In the command of a leader, this does the leader's tasks."""
-    can = [*can, *(f"{LEADER}{name}" for name in [os.environ.get(LEADS)] if name)]
     results: list[bool] = []
     failed: list[str] = []  # the tasks of the last tries, since one succeeded
     async for task in team.work(can, wait=wait, steal_s=60 * steal_min):
         _tell(f"{team.me} does {task.id}: {shortened(text_of(task.payload))}")
-        results.append(await _do(task, command))
+        is_completed = await _do(task, command)
+        if is_completed is None and not once:
+            await asyncio.sleep(task.pause_s)  # what stopped this command would stop the next one
+            continue
+        if is_completed is None:
+            return NOT_NOW
+        results.append(is_completed)
         if once:
             break
-        failed = [] if results[-1] else [*failed, task.id]
+        failed = [] if is_completed else [*failed, task.id]
         if len(failed) >= FAILURES_MAX and len({*failed}) > 1:
             _tell(f"{len(failed)} tries in a row failed, so this agent stops. Is its command right?")
             break
-        if not results[-1]:
+        if not is_completed:
             await asyncio.sleep(FAILURE_PAUSE_S)
-    tasks = await team.tasks()
     if results:
         _tell(f"{results.count(True)} of {len(results)} tries succeeded")
-    else:
-        needed = {need for task in tasks if task.state == "ready" for need in task.needs} - {*can}
-        hint = f". Others need an agent that can {', '.join(sorted(needed))}: see --can" if needed else ""
-        _tell(f"there is no task for this agent{hint}")
-    if not once and (busy := [f"{task.id} ({task.agent})" for task in tasks if task.state == "claimed"]):
-        _tell(f"Others still work on {', '.join(busy)}. With --wait, this agent would take over if one of them dies")
+    if not (once and results):
+        await _tell_the_rest(team, can, has_worked=bool(results))
     return 0 if all(results) else 1
 
 
-async def _do(task: ClaimedTask, command: Sequence[str]) -> bool:
-    """Run the command for a task, and report its end. Return whether the task is completed."""
+async def _tell_the_rest(team: Team, can: Sequence[str], *, has_worked: bool) -> None:
+    status = await team.summary()
+    if not has_worked:
+        needed = {need for needs in status.needs.values() for need in needs} - {*can}
+        hint = f". Others need an agent that can {', '.join(sorted(needed))}: see --can" if needed else ""
+        _tell(f"there is no task for this agent{hint}")
+    if busy := [f"{task.id} ({task.agent})" for task in status.tasks[:LISTED_MAX]]:
+        _tell(f"Others still work on {', '.join(busy)}. With --wait, this agent would take over if one of them dies")
+    if waiting := status.counts.get("waiting"):
+        _tell(f"Tasks that wait for others: {waiting}. With --wait, this agent would do them when they are ready")
+
+
+async def _do(task: ClaimedTask, command: Sequence[str]) -> bool | None:
+    """Run the command for a task, and report its end. Return whether the task is completed; None if it is postponed."""
     text = text_of(task.payload).replace("\0", " ")
-    variables = {"KINGSLAYER_TASK": text, "KINGSLAYER_TASK_ID": task.id}
-    words = [word.replace("{task}", text) for word in command]
-    running = asyncio.create_task(commands.run(words, variables, output=PIPE))
+    variables = {
+        "KINGSLAYER_TASK": text,
+        "KINGSLAYER_TASK_ID": task.id,
+        "KINGSLAYER_TASK_TYPE": task.type,
+        "KINGSLAYER_TASK_AFTER": " ".join(task.after),
+    }
+    running = asyncio.create_task(commands.run([_word(word, text) for word in command], variables, output=PIPE))
     losing = asyncio.create_task(task.lost.wait())
     try:
         await asyncio.wait([running, losing], return_when=asyncio.FIRST_COMPLETED)
     finally:
         losing.cancel()
         running.cancel()  # if it has not ended, the command ends now
-        await asyncio.wait([running])
+        await commands.ended(running)
     if running.cancelled():
         _tell(f"{task.id}: ended the command, because {task.lost_to}")
+        await task.settle()
         return False
-    code, output = running.result()
-    is_counted = await (task.fail(output or f"exit code {code}") if code else task.complete())
+    code, output, stdout = running.result()
+    if code == NOT_NOW:
+        is_counted = await task.postpone(text=output)
+    else:
+        task.result = stdout or None
+        is_counted = await (task.fail(output or f"exit code {code}") if code else task.complete())
     how = f"failed with exit code {code}" if code else "completed"
+    how = f"not now; it pauses for {task.pause_s:.0f} s" if task.is_postponed else how
     _tell(f"{task.id}: {how}" if is_counted else f"{task.id}: this does not count, because {task.lost_to}")
-    return is_counted and not code
+    return None if task.is_postponed else is_counted and not code
+
+
+def _word(word: str, text: str) -> str:
+    """Put a task's text into a word of a command. A space before a leading dash keeps it from becoming an option."""
+    filled = word.replace("{task}", text)
+    return f" {filled}" if filled.startswith("-") and not word.startswith("-") else filled
 
 
 async def lead(
@@ -175,10 +188,12 @@ async def lead(
             _tell(f"{team.me} may not lead {name} any more, and has ended the command. Waiting to lead again")
     finally:
         copying.cancel()
+        await _copied(team, name)
 
 
 async def _run_leader(name: str, command: Sequence[str], leadership: Leading) -> int:
     variables = {LEADS: name, EPOCH: str(leadership.epoch), "KINGSLAYER_NOTES": leadership.notes}
+    variables[places.LEADS_IN] = places.find().label
     key = leadership.key
     ended = await commands.run(command, variables, stop_s=key.stop_s, until_s=lambda: key.until_s, is_talking=True)
     return ended.code
@@ -200,30 +215,48 @@ async def _end_if_replaced(team: Team, name: str, epoch: int) -> None:
 
 async def _copy_state(team: Team, name: str) -> None:
     """Keep a copy of the election's state in a file, for people. No program reads it."""
-    path, last = leader_file(name), None
+    last = None
     while True:
-        with suppress(UnreachableError, OSError):
-            if (now := await team.leader(name)) != last:
-                last = now
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(msgspec.json.format(msgspec.json.encode(now)) + b"\n")
+        last = await _copied(team, name, last)
         await asyncio.sleep(WATCH_S)
 
 
-async def elect(team: Team, name: str, reason: str, needs: Sequence[str]) -> None:
+async def _copied(team: Team, name: str, last: LeaderState | None = None) -> LeaderState | None:
+    with suppress(UnreachableError, OSError, TimeoutError):
+        async with asyncio.timeout(WATCH_S):
+            now = await team.leader(name)
+        if now != last:
+            places.write_private(
+                leader_file(name, team.project), msgspec.json.format(msgspec.json.encode(now).decode())
+            )
+        return now
+    return last
+
+
+async def elect(team: Team, name: str, reason: str, needs: Sequence[str], to: str = "") -> None:
     """Ask for the best leader, and tell who leads then."""
-    await team.elect(name, reason, needs)
+    await team.elect(name, reason, needs, to)
+    await _tell_outcome(team, name)
+    able = {each for agent in (await team.summary()).agents if name in agent.stands for each in agent.can}
+    if missing := [need for need in needs if need not in able]:
+        say(f"No candidate can {', '.join(missing)}")
+
+
+async def vote(team: Team, name: str, candidate: str) -> None:
+    """Vote, and tell who leads then."""
+    await team.vote(name, candidate)
+    await _tell_outcome(team, name)
+
+
+async def _tell_outcome(team: Team, name: str) -> None:
     state = await team.leader(name)
     with suppress(TimeoutError):
         async with asyncio.timeout(max(DECIDED_S, 2 * (state.lease_s or 0))):
             while state.wish or state.agent is None:
                 await asyncio.sleep(POLL_S)
                 state = await team.leader(name)
-    say(f"{state.agent} leads {name} at epoch {state.epoch}" if state.agent else f"nobody leads {name}")
-    agents = (await team.status()).agents
-    able = {each for agent in agents if name in agent.stands for each in agent.can}
-    if missing := [need for need in needs if need not in able]:
-        say(f"No candidate can {', '.join(missing)}")
+    undecided = ", and has not made way yet" if state.wish else ""
+    say(f"{state.agent} leads {name} at epoch {state.epoch}{undecided}" if state.agent else f"nobody leads {name}")
 
 
 async def note(team: Team, text: str) -> None:
@@ -239,26 +272,28 @@ async def note(team: Team, text: str) -> None:
     await team.note(name, int(epoch), text)
 
 
-async def hold(team: Team, pattern: str, lease_s: float, command: Sequence[str]) -> int:
+async def hold(team: Team, patterns: Sequence[str], lease_s: float, command: Sequence[str], wait_s: float = inf) -> int:
     """Run a command while this agent holds files, and return its exit code.
 
     Raises:
+        HeldError: another agent still holds a file after `wait_s`.
         LeaseLostError: the command was ended, because another agent may hold the files soon.
     """
-    async with team.hold(pattern, lease_s) as lease:
-        _tell(f"{team.me} holds {pattern}")
+    async with team.hold(patterns, lease_s, wait_s=wait_s) as lease:
+        _tell(f"{team.me} holds {', '.join(patterns)}")
+        variables = {AGENT: team.me, places.HOLDS: f"{os.environ.get(places.HOLDS, '')} {lease.name}"}
         ended = await commands.run(
-            command, {AGENT: team.me}, stop_s=lease.stop_s, until_s=lambda: lease.until_s, is_talking=True
+            command, variables, stop_s=lease.stop_s, until_s=lambda: lease.until_s, is_talking=True
         )
         if not lease.has_time():
-            raise LeaseLostError(f"{team.me} may not hold {pattern!r} any more, and has ended the command")
+            raise LeaseLostError(f"{team.me} may not hold {patterns[0]!r} any more, and has ended the command")
         return ended.code
 
 
-def serve(ip: str, port: int, data: Path | None, join: str) -> None:
+def serve(ip: str, port: int | None, data: Path | None, join: str, *, is_alone: bool = False) -> None:
     """Run the service on this machine until Ctrl-C."""
     folder = (data or default_folder()).absolute()
-    ip = ip or service.own_ip(folder, join)
+    ip, port = ip or service.own_ip(folder, join), port or service.own_port(folder)
 
     def ready(address: str) -> None:
         say(f"The team's service runs at {ip}:{port}. Its data are in {folder}")
@@ -272,10 +307,12 @@ def serve(ip: str, port: int, data: Path | None, join: str) -> None:
         elif other := service.address_for_others():
             say("Other machines cannot reach it. To let them, start it like this:")
             say(f"    kingslayer team serve --address {other}")
+        if is_alone:
+            say("This node is the only one, and the service has a new secret. Delete the folders of the lost nodes.")
         say("Ctrl-C ends it, and its data stay.")
 
     with suppress(KeyboardInterrupt):
-        _run(service.serve(ip, port, folder, join, ready))
+        _run(service.serve(ip, port, folder, join, ready, is_alone=is_alone))
 
 
 def _run(work: Coroutine[Any, Any, T]) -> T:
@@ -298,8 +335,3 @@ def _run(work: Coroutine[Any, Any, T]) -> T:
 def _tell(text: str) -> None:
     """Print what happens, beside the output of commands."""
     say(text, err=True)
-
-
-def _print(found: object, lines: Iterable[str], *, as_json: bool) -> None:
-    """Print a result as JSON or as text."""
-    say(msgspec.json.encode(found).decode() if as_json else "\n".join(lines))

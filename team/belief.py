@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import time
+from contextlib import suppress
+from functools import cache
 from math import inf
+from pathlib import Path
 from typing import Final
 
 DRIFT: Final = 0.01
-"""How much faster than the holder's clock the clock of the service may run."""
+"""How much faster than the holder's clock the clock of a successor may run."""
 MARGIN_S: Final = 0.1
 """The holder stops so much earlier, because stopping takes time."""
 
@@ -15,8 +19,9 @@ MARGIN_S: Final = 0.1
 class Belief:
     """What a holder may believe about its lease.
 
-    A lease lives from the moment at which the service granted or renewed it. The holder does not know this moment. It
-    knows that it was not before the request was sent, so it counts from there.
+    The holder counts one lease from the moment at which it asked for a renewal that found its key. A successor counts
+    one lease from the moment at which it found the key gone, which was later. So the two never overlap,
+    even if the service ends a lease early, as etcd does after a pause of its own leader.
 
     The clock of the caller must go on while the machine sleeps. See `now_s`.
 
@@ -46,6 +51,17 @@ class Belief:
     def holds(self, now_s: float) -> bool:
         """Return whether the lease is certainly held. False also means that nobody knows."""
         return now_s < self.until_s
+
+
+@cache
+def machine() -> str:
+    """Return a name that processes share if they have the same clock `now_s` and the same process ids."""
+    parts = []
+    with suppress(OSError):
+        parts.append(Path("/proc/sys/kernel/random/boot_id").read_text().strip())
+        for kind in ("pid", "time"):
+            parts.append(str(Path(f"/proc/self/ns/{kind}").stat().st_ino))
+    return "-".join(parts) or os.urandom(8).hex()
 
 
 def now_s() -> float:

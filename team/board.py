@@ -1,53 +1,46 @@
-"""The team's tasks: adding, listing, claiming, cancelling, and trying again.
-
-Each task is in two places. The facet "tasks" has its status and decides who may work on it. A record has the rest: see
-cards.Card. A task that is tried again gets a new id there, so T-7 is first T-7.1, then T-7.2.
-"""
+"""The team's tasks: adding, listing, cancelling, trying again, and pruning."""
 
 from __future__ import annotations
 
-import asyncio
 import re
-import time
-from collections.abc import Sequence
-from contextlib import suppress
-from typing import Any, Final, Literal, NamedTuple
+import secrets
+from collections import Counter
+from collections.abc import Callable, Collection
+from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
-from kingslayer.errors import Definite, OpError, UsageError
-from kingslayer.facets import Claim, Task, TaskStatus
-from kingslayer.team.calls import Calls
-from kingslayer.team.cards import Card, Event, require_lease, require_names
-from kingslayer.team.claims import ClaimedTask, Outcome
+from kingslayer.errors import UsageError
+from kingslayer.team.card_index import CardIndex, Held, NoTaskError, Stored, card_key
+from kingslayer.team.cards import TRIES, Card, Event, State
+from kingslayer.team.limits import PAYLOAD_BYTES_MAX, as_json
+from kingslayer.team.old_tasks import CHECKED, COUNT, OldTasks
 from kingslayer.team.records import Records
-from kingslayer.team.sure_tasks import SureTasks
+from kingslayer.team.store import Fence, Transaction, below, no_fence
 
-CLAIMS_MAX: Final = 1 << 30
-"""The service must not count claims that ended with their agents: only failures count."""
-PAYLOAD_BYTES_MAX: Final = 100_000
-"""Linux takes no longer argument of a command than 128 KiB."""
-PRIORITY_MAX: Final = 1_000_000
-_COUNT: Final = "tasks"
-"""The record with the number of the newest task."""
-
-State = Literal["ready", "claimed", "completed", "failed", "cancelled"]
+AGENTS_MAX: Final = 100_000
+"""As the limit of a range that has a key for each busy agent."""
+NUMBERED: Final = "T-0"
+"""The id of a new card whose id is to be made from its number."""
 
 
 class TaskInfo(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A task, as the service confirmed it.
+    """A task, as the service confirmed it. Times are times of day, in seconds since 1970.
 
     Attributes:
         id: such as T-7.
         payload: the work.
-        needs: what an agent must be able to do.
-        state: "ready": an agent can claim it.
+        state: "waiting": for the task `waits_for`. "ready": an agent can claim it, from `not_before_s` on.
         agent: who has it, or had it last.
-        since_s: when the agent claimed it, by the time of day on its machine, in seconds since 1970.
+        since_s: when the agent claimed it.
         failures: how often it failed since it was added or retried.
         result: of a completed task.
         text: why it failed last: the end of the output.
         events: its history, the oldest first.
+        created_s: when it was added.
+        is_stopping: it was taken from an agent that has not stopped yet.
+        needs, type, priority, deadline_s, timeout_s, tries, preferred, excluded, affinity, after: see Team.add.
     """
 
     id: str
@@ -60,200 +53,210 @@ class TaskInfo(msgspec.Struct, frozen=True, omit_defaults=True):
     result: Any = None
     text: str = ""
     events: tuple[Event, ...] = ()
+    created_s: float | None = None
+    type: str = ""
+    priority: int = 0
+    deadline_s: float | None = None
+    timeout_s: float | None = None
+    tries: int = TRIES
+    preferred: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+    affinity: str = ""
+    after: tuple[str, ...] = ()
+    waits_for: str = ""
+    not_before_s: float | None = None
+    is_stopping: bool = False
+
+
+_FROM_CARD: Final = [name for name in TaskInfo.__struct_fields__ if hasattr(Card, name)]
 
 
 class Board:
-    """All tasks.
+    """All tasks of one project.
 
     Args:
         me: the name of this agent.
-        tasks: calls of the facet "tasks".
-        records: the team's records.
+        cards, records: of the project.
+        old: its tasks of release 0.1, if it can have any.
+        fence: for the changes that a leader who was replaced must not make.
     """
 
-    def __init__(self, me: str, tasks: Calls, records: Records) -> None:
+    def __init__(
+        self, me: str, cards: CardIndex, records: Records, old: OldTasks | None = None, fence: Fence = no_fence
+    ) -> None:
         self._me = me
-        self._tasks = tasks
+        self._cards = cards
+        self._store = cards.store
         self._records = records
-        self._claimed: set[str] = set()  # all that this agent ever had: it may do several tasks at once
+        self._old = old
+        self._fence = fence
 
-    async def add(self, payload: Any, needs: Sequence[str], priority: int, lease_s: float) -> str:
-        """Add a task and return its id; see Team.add."""
-        if len(msgspec.json.encode(payload)) > PAYLOAD_BYTES_MAX:
-            raise UsageError(f"a task has at most {PAYLOAD_BYTES_MAX:,} bytes", "put the text into a file, and name it")
-        require_lease(lease_s)
-        require_names(*needs)
-        if abs(priority) > PRIORITY_MAX:
-            raise UsageError(f"a priority of {priority} is impossible", f"choose one up to {PRIORITY_MAX:,}")
-        card = Card(payload, tuple(needs), priority, lease_s)
-        number = await self._records.update(_COUNT, int, lambda count: (count or 0) + 1)
-        name = f"T-{number}"
-        await self._records.update(name, Card, lambda _: card)
-        await self._submit(name, card, 1)
+    async def add(self, card: Card, payload: Any) -> str:
+        """Add a task and return its id; see Team.add. The card gets its number here."""
+        payload = as_json("a task", payload, PAYLOAD_BYTES_MAX)
+        card.check()
+        if card.id != NUMBERED and re.fullmatch("T-[0-9]+", card.id):
+            raise UsageError(f"ids such as {card.id} are given by the team", "choose another id, or none")
+        await self._fence(Transaction(self._store))  # before a number is used up
+        if card.id != NUMBERED and await self._is_added(card.id, payload):
+            return card.id
+        for name in card.after:  # each exists before the new task does, so tasks cannot wait in a circle
+            await self._known(name)
+        number = await self._records.update(COUNT, int, lambda count: (count or 0) + 1)
+        name = f"T-{number}" if card.id == NUMBERED else card.id
+        new = replace(card, id=name, number=number, created_s=self._cards.time_s(), writes=(secrets.token_hex(4),))
+
+        async def plan(transaction: Transaction) -> bool:
+            if await self._cards.read(transaction, name):
+                return False
+            await self._fence(transaction)
+            await self._cards.create(transaction, new, payload)
+            if self._old and [entry.value if entry else 0 for entry in await self._store.get(CHECKED)] == [number - 1]:
+                transaction.writes[CHECKED] = number
+            return True
+
+        if not await self._store.transact(plan):
+            await self._is_added(name, payload)
         return name
+
+    async def one(self, name: str) -> TaskInfo:
+        """Return a task.
+
+        Raises:
+            UsageError: there is none with this id.
+        """
+        await self._known(name)
+        return (await self._infos([await self._cards.whole(name)]))[0]
 
     async def all(self) -> list[TaskInfo]:
         """Return every task, the oldest first."""
-        return [seen.info() for seen in await self._look_at_all()]
+        await self.follow_old()
+        return await self._infos([task async for task in self._cards.all()])
 
-    async def claim(self, can: Sequence[str]) -> ClaimedTask | None:
-        """Claim the next task for an agent that has these capabilities; return None if there is none.
-
-        Raises:
-            UnreachableError: there was no answer for some time.
-        """
-        claim = await self._next(can)
-        return None if claim is None else await self._begin(claim, "silent")
-
-    async def steal(self, can: Sequence[str], after_s: float) -> ClaimedTask | None:
-        """Take over a task that another agent has had for too long. Return None if there is none.
-
-        This happens once for each task: whoever gets it then can take as long as it needs.
-
-        Args:
-            can: the capabilities of this agent.
-            after_s: how long is too long, in seconds. This compares the times of day of two machines.
-
-        Raises:
-            UnreachableError: there was no answer for some time.
-        """
-        for seen in await self._look_at_all():
-            task = seen.info()
-            is_late = task.since_s is not None and time.time() - task.since_s >= after_s
-            is_free = task.state == "claimed" and task.agent != self._me and seen.card.last("stolen") is None
-            if is_free and is_late and {*task.needs} <= {*can}:
-                with suppress(OpError):  # its agent has just finished, or nobody knows who has it now
-                    return await self._begin(await self._take(seen), "stolen")
-        return None
+    async def busy(self) -> tuple[Counter[str], list[TaskInfo]]:
+        """Return how many tasks have each state, and the claimed tasks without their payloads."""
+        await self.follow_old()
+        shards, held = await self._store.scan(below("count/"), below("held/", AGENTS_MAX))
+        counts = sum(map(Counter, self._cards.readable(shards, dict[str, int])), Counter[str]())
+        names = [each.id for each in self._cards.readable(held, Held) if each.claim]
+        entries = [entry for entry in await self._store.get(*map(card_key, names)) if entry]
+        tasks = await self._infos(
+            [Stored(card, None, None, entry) for entry in entries for card in self._cards.readable([entry], Card)]
+        )
+        counts.subtract({"claimed": len(tasks)})
+        counts.update(task.state for task in tasks)
+        return +counts, [task for task in tasks if task.state == "claimed"]
 
     async def cancel(self, name: str) -> None:
-        """End a task without a result. If an agent has it, that agent is told to stop.
-
-        Raises:
-            UsageError: there is no such task, or it has ended.
-        """
-        outcome = Outcome("cancelled", text=f"by {self._me}")
-        while (seen := await self._find(name)).info().text != outcome.text:
-            if seen.status.state not in ("submitted", "claimed"):
-                raise UsageError(f"{name} is {seen.info().state} already", "`kingslayer team tasks` lists all")
-            # If its agent is faster, or the answer is lost, the next look shows it.
-            with suppress(OpError):
-                await self._tasks.once("complete", await self._take(seen), msgspec.to_builtins(outcome))
-        event = Event("cancelled", self._me, time.time())
-        await self._records.update(name, Card, lambda card: _known(name, card).after(event))
+        """End a task without a result; see Team.cancel."""
+        await self._own(name)
+        await self._change(name, lambda card, now_s: card.cancelled(self._me, now_s))
 
     async def retry(self, name: str) -> None:
-        """Let agents try a task again. If an agent has it, that agent is told to stop.
+        """Let agents try a task again; see Team.retry."""
+        before = await self._own(name)
+        if not (before.is_mirror and before.state == "claimed"):  # taking it over has made it ready
+            await self._change(name, lambda card, now_s: card.retried(self._me, now_s))
 
-        Raises:
-            UsageError: there is no such task, or it is ready or completed.
-        """
-        seen = await self._find(name)
-        if seen.info().state == "claimed":
-            await self.cancel(name)
-            seen = await self._find(name)
-        if seen.info().state not in ("failed", "cancelled"):
-            hint = "only a task that failed, was cancelled or is being done can be tried again"
-            raise UsageError(f"{name} is {seen.info().state}", hint)
-        number = seen.card.round
-        await self._submit(name, seen.card, number + 1)
-        event = Event("retried", self._me, time.time())
+    async def prune(self, older_than_s: float, states: Collection[str]) -> list[str]:
+        """Remove the tasks that ended so long ago in one of these states, and return their ids; see Team.prune."""
+        await self.follow_old()
+        tasks, now_s = [task async for task in self._cards.all()], self._cards.time_s()
+        gone = await self._gone([task.card for task in tasks])
+        cards = [task.card.at(now_s, gone) for task in tasks]
+        ended = {
+            card.id
+            for card in cards
+            if card.state in states and not card.stopping and not (card.is_awaited and card.state == "completed")
+            if not card.events or card.events[-1].at_s <= now_s - older_than_s or not older_than_s
+        }
+        for card in sorted(cards, key=lambda card: -card.number):
+            if card.id not in ended and card.state != "completed":
+                ended -= {*card.after}
+        removed = []
+        for task in sorted(tasks, key=lambda task: task.card.number):
+            if task.card.id in ended and await self._remove(task):
+                removed.append(task.card.id)
+        used = {f"affinity/{card.affinity}" for card in cards if card.id not in ended}
+        async for entry in self._store.entries("affinity/"):
+            if entry.key not in used:
+                await self._store.remove(entry)
+        return removed
 
-        def begin_round(card: Card | None) -> Card:
-            card = _known(name, card)
-            return card.after(event) if card.round == number else card  # somebody else may retry it, too
+    async def follow_old(self, *, take: bool = False) -> None:
+        """Bring the cards of tasks of release 0.1 up to date; see OldTasks.follow."""
+        if self._old:
+            await self._old.follow(take=take)
 
-        await self._records.update(name, Card, begin_round)
+    async def _remove(self, task: Stored) -> bool:
+        """Remove a task unless it has changed. Return whether it is gone."""
 
-    async def _begin(self, claim: Claim, why: Literal["silent", "stolen"]) -> ClaimedTask:
-        """Write a claim down. `why` says why another agent lost the task, if one had it."""
-        name = claim.task.rpartition(".")[0]
-        event = Event("claimed", self._me, time.time())
-        self._claimed.add(claim.task)
-        card = await self._records.update(name, Card, lambda card: _known(name, card).claimed(event, why))
-        return ClaimedTask(name, card, claim, self._tasks, self._records)
+        async def plan(transaction: Transaction) -> bool:
+            await self._fence(transaction)
+            await self._cards.read(transaction, task.card.id)
+            (entry,) = await transaction.read(task.entry.key)
+            if entry == task.entry:
+                await self._cards.remove(transaction, task.card.id)
+            return entry in (None, task.entry)
 
-    async def _next(self, can: Sequence[str]) -> Claim | None:
-        """Claim what the service chooses. After an unknown outcome, look whether it gave this agent a task."""
-        while True:
-            try:
-                return await self._tasks.once("claim", self._me, can)  # type: ignore[no-any-return]
-            except OpError as error:
-                if isinstance(error, Definite) and error.observed is None:
-                    return None
-            count = await self._records.read(_COUNT, int) or 0
-            for number in range(count, 0, -1):
-                seen = await self._look(f"T-{number}")
-                is_mine = seen and seen.status.state == "claimed" and seen.status.worker == self._me
-                if seen and is_mine and seen.claim.task not in self._claimed:
-                    return seen.claim
+        return await self._store.transact(plan)
 
-    async def _submit(self, name: str, card: Card, number: int) -> None:
-        """Hand a task to the service, for the first time or for another one."""
-        task = Task(
-            f"{name}.{number}",
-            priority=card.priority, capabilities=card.needs, retries_max=CLAIMS_MAX, timeout_s=card.lease_s,
-        )  # fmt: skip
-        await SureTasks(self._tasks).submit(task)
+    async def _change(self, name: str, change: Callable[[Card, float], Card]) -> None:
+        gone = await self._gone([await self._cards.card(name)])
 
-    async def _take(self, seen: _Seen) -> Claim:
-        """Claim a task, also from the agent that has it."""
-        needs = seen.card.needs
-        if seen.status.state == "claimed":
-            return await self._tasks.once("steal", seen.claim, self._me, needs)  # type: ignore[no-any-return]
-        return await self._tasks.once("claim", self._me, needs, seen.claim.task)  # type: ignore[no-any-return]
+        def changed(card: Card) -> Card:
+            if card.is_mirror:
+                raise UsageError(f"an agent of kingslayer 0.1 has just taken {name}", "try again")
+            now_s = self._cards.time_s()
+            return change(card.at(now_s, gone), now_s)
 
-    async def _find(self, name: str) -> _Seen:
-        seen = await self._look(name) if re.fullmatch("T-[0-9]+", name) else None
-        if seen is None:
-            raise UsageError(f"there is no task {name!r}", "`kingslayer team tasks` lists all")
-        return seen
+        await self._cards.change(name, changed, fence=self._fence)
 
-    async def _look_at_all(self) -> list[_Seen]:
-        count = await self._records.read(_COUNT, int) or 0
-        found = await asyncio.gather(*(self._look(f"T-{number}") for number in range(1, count + 1)))
-        return [seen for seen in found if seen]
+    async def _known(self, name: str) -> Card:
+        try:
+            if not (card := await self._cards.card(name)).is_mirror:
+                return card
+        except NoTaskError:
+            pass
+        await self.follow_old()
+        return await self._cards.card(name)
 
-    async def _look(self, name: str) -> _Seen | None:
-        """Return what is known about a task; None if nobody has finished adding it."""
-        card = await self._records.read(name, Card)
-        status = None if card is None else await self._tasks.read("status", f"{name}.{card.round}")
-        return None if card is None or status is None else _Seen(name, card, status)
+    async def _own(self, name: str) -> Card:
+        """Make sure that this release manages a task. Return its card from before that."""
+        card = await self._known(name)
+        if card.is_mirror and self._old:
+            await self._fence(Transaction(self._store))
+            await self._old.take(card.number)
+        return card
 
+    async def _is_added(self, name: str, payload: Any) -> bool:
+        try:
+            found = await self._cards.whole(name)
+        except NoTaskError:
+            return False
+        if msgspec.json.encode(found.payload, order="sorted") != msgspec.json.encode(payload, order="sorted"):
+            raise UsageError(f"another task has the id {name}", f"`kingslayer team show {name}` shows it")
+        return True
 
-class _Seen(NamedTuple):
-    """The two halves of a task."""
+    async def _gone(self, cards: Collection[Card]) -> set[str]:
+        """Return the keys of these cards' claims that do not exist any more."""
+        keys = {key for card in cards for key in card.stopping}
+        keys |= {card.claim.key for card in cards if card.state == "claimed" and card.claim and card.claim.key}
+        (live,) = await self._store.scan(below("live/", AGENTS_MAX)) if keys else ([],)
+        return keys - {entry.key.removeprefix("live/") for entry in live}
 
-    id: str
-    card: Card
-    status: TaskStatus
-
-    @property
-    def claim(self) -> Claim:
-        """The last claim."""
-        return Claim(f"{self.id}.{self.card.round}", self.status.worker or "", self.status.epoch)
-
-    def info(self) -> TaskInfo:
-        """Join them."""
-        status, card = self.status, self.card
-        outcome = msgspec.convert(status.result, Outcome) if status.state == "completed" else None
-        state: State = "ready" if status.state == "submitted" else "claimed" if status.state == "claimed" else "failed"
-        claimed, failed = card.last("claimed"), card.last("failed")
-        is_by_agent = claimed is not None and claimed.by == status.worker
-        return TaskInfo(
-            id=self.id,
-            payload=card.payload,
-            state=outcome.state if outcome else state,
-            needs=card.needs,
-            agent=status.worker,
-            since_s=claimed.at_s if claimed and is_by_agent else None,
-            failures=card.failures,
-            result=outcome.result if outcome else None,
-            text=outcome.text if outcome and outcome.text else failed.text if failed else "",
-            events=card.events,
-        )
+    async def _infos(self, tasks: list[Stored]) -> list[TaskInfo]:
+        gone, now_s = await self._gone([task.card for task in tasks]), self._cards.time_s()
+        ordered = sorted(tasks, key=lambda task: task.card.number)
+        return [_info(task.card.at(now_s, gone), task.payload, task.result) for task in ordered]
 
 
-def _known(name: str, card: Card | None) -> Card:
-    assert card is not None, f"{name} was submitted before it had a record"
-    return card
+def _info(card: Card, payload: Any, result: Any) -> TaskInfo:
+    return TaskInfo(
+        payload=payload,
+        result=result,
+        agent=card.claim.agent if card.claim else None,
+        since_s=(card.claim.since_s or None) if card.claim else None,
+        is_stopping=bool(card.stopping),
+        **{name: getattr(card, name) for name in _FROM_CARD},
+    )

@@ -1,24 +1,45 @@
-"""Calls of a facet, each within a time limit, and each sent once. Only reads are repeated."""
+"""Calls of a facet, each within a time limit, and each sent once. Only what is harmless twice is repeated."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
+import random
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import cycle
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from kingslayer.errors import ClusterError, Definite, Indefinite, OpError
+from kingslayer.team.background import Background
 
+LOG: Final = logging.getLogger("kingslayer.team")
 ANSWER_S: Final = 5.0
 """How long one call may take."""
 PATIENCE_S: Final = 5.0
 """How long a service may be out of reach before a command gives up. A new leader is elected in less."""
 PAUSE_S: Final = 0.2
+CONFLICTS_MAX: Final = 300
+"""How often a change is tried again because other agents were faster."""
 CLIENTS_MAX: Final = 16
+
+_REFUSALS: Final = {
+    "secret": "the address needs the secret that `kingslayer team serve` has printed",
+    "authentication|user name|permission denied": "write etcd://USER:PASSWORD@HOST:PORT, of a user who may write there",
+    "TLS": "etcds://HOST:PORT?ca=FILE&cert=FILE&key=FILE names the certificates; is each file the right one?",
+    "space exceeded": "compact and defragment etcd, and disarm its alarm",
+}
+"""By a pattern in the error of a service that does answer, what to do."""
+
+T = TypeVar("T")
 
 
 class UnreachableError(ClusterError):
-    """The service gave no answer for some time."""
+    """The service gave no answer for some time, or refuses this client."""
+
+
+class ConflictError(Exception):
+    """Another agent changed the same data first. The change had no effect."""
 
 
 class Calls:
@@ -29,9 +50,11 @@ class Calls:
     Args:
         nodes: for each node, what makes a client of the facet there.
         where: the address of the service, for messages.
+        background: where the clients live.
     """
 
-    def __init__(self, nodes: Sequence[Callable[[], Any]], where: str) -> None:
+    def __init__(self, nodes: Sequence[Callable[[], Any]], where: str, background: Background | None = None) -> None:
+        self.background = background or Background()
         self._nodes = cycle(nodes)
         self._node = next(self._nodes)
         self._where = where
@@ -40,8 +63,7 @@ class Calls:
 
     async def close(self) -> None:
         """Disconnect."""
-        while self._idle:
-            await self._idle.pop().close()
+        await self.background.run(self._disconnect())
 
     async def try_another_node(self) -> None:
         """Let the next calls go to another node, if the service has several."""
@@ -55,6 +77,51 @@ class Calls:
             Definite: it had no effect.
             Indefinite: it may have had one.
         """
+        return await self.background.run(self._once(method, args, limit_s))
+
+    async def read(self, method: str, *args: Any) -> Any:
+        """Call a method that has no effect. Repeat it while the service does not answer.
+
+        Raises:
+            UnreachableError: there was no answer for PATIENCE_S.
+        """
+        return await self.repeat(lambda: self.once(method, *args, limit_s=PATIENCE_S / 2))
+
+    async def repeat(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Return what an attempt returns. After an OpError or a ConflictError, pause and make another one.
+
+        An attempt with an unknown outcome may have had its effect, so the next one must look first.
+
+        Raises:
+            UnreachableError: the attempts failed for PATIENCE_S, or met CONFLICTS_MAX conflicts.
+        """
+        now_s = asyncio.get_running_loop().time
+        end_s, conflicts, failures = now_s() + PATIENCE_S, 0, 0
+        while True:
+            try:
+                return await attempt()
+            except ConflictError:
+                end_s, conflicts = now_s() + PATIENCE_S, conflicts + 1
+                if conflicts >= CONFLICTS_MAX:
+                    raise self.unreachable(Definite("other agents were faster each time")) from None
+                await asyncio.sleep(random.uniform(0, min(PAUSE_S, 0.002 * conflicts**2)))  # noqa: S311 (jitter)
+            except OpError as error:
+                failures += 1
+                if now_s() >= end_s and failures > 1:  # the first attempt may have waited at a dead node all the time
+                    raise self.unreachable(error) from None
+                if isinstance(error, Definite) and not isinstance(error, _NotConnectedError):
+                    await self.try_another_node()  # after other errors, `once` has done that
+                await asyncio.sleep(PAUSE_S)
+
+    def unreachable(self, error: OpError) -> UnreachableError:
+        """Return the error for a service that does not answer."""
+        for pattern, hint in _REFUSALS.items():
+            if re.search(pattern, error.error):
+                return UnreachableError(f"the team's service at {self._where} refuses: {error.error}", hint)
+        hint = "is it running? `kingslayer team serve` starts one; --on names another one"
+        return UnreachableError(f"the team's service at {self._where} does not answer: {error.error}", hint)
+
+    async def _once(self, method: str, args: Sequence[Any], limit_s: float) -> Any:
         async with self._places:
             node = self._node
             facet = self._idle.pop() if self._idle else await self._open()
@@ -78,61 +145,25 @@ class Calls:
                     if node is self._node:
                         await self.try_another_node()
 
-    async def read(self, method: str, *args: Any) -> Any:
-        """Call a method that has no effect. Repeat it while the service does not answer.
-
-        Raises:
-            UnreachableError: there was no answer for PATIENCE_S.
-        """
-        end_s = asyncio.get_running_loop().time() + PATIENCE_S
-        while True:
-            try:
-                return await self.once(method, *args, limit_s=PATIENCE_S / 2)
-            except OpError as error:
-                if asyncio.get_running_loop().time() >= end_s:
-                    raise self.unreachable(error) from None
-            await self.try_another_node()
-            await asyncio.sleep(PAUSE_S)
-
-    async def settle(self, happened: Callable[[], Awaitable[bool]], method: str, *args: Any) -> None:
-        """Call a method that has an effect, and make sure that it has happened.
-
-        After an error, a read shows whether it has. Only if it has not, it is asked for anew. So this is for requests
-        that the service refuses the second time, such as one to add a task with this id.
-
-        Args:
-            happened: reads whether the effect is there.
-            method: of the facet, with its arguments.
-
-        Raises:
-            UnreachableError: there was no answer for PATIENCE_S, or the service refused all the time.
-        """
-        end_s = asyncio.get_running_loop().time() + PATIENCE_S
-        while True:
-            try:
-                await self.once(method, *args)
-                return
-            except OpError as error:
-                if await happened():
-                    return
-                if asyncio.get_running_loop().time() >= end_s:
-                    raise self.unreachable(error) from None
-            await asyncio.sleep(PAUSE_S)
-
-    def unreachable(self, error: OpError) -> UnreachableError:
-        """Return the error for a service that does not answer."""
-        hint = "is it running? `kingslayer team serve` starts one; --on names another one"
-        if "secret" in error.error:
-            hint = "the address needs the secret that `kingslayer team serve` has printed"
-        return UnreachableError(f"the team's service at {self._where} does not answer: {error.error}", hint)
-
     async def _open(self) -> Any:
-        facet = self._node()
+        node = self._node
+        facet = node()
         try:
             async with asyncio.timeout(ANSWER_S):
                 await facet.open()
-        except Exception as error:
+        except BaseException as error:
             await facet.close()
-            await self.try_another_node()
-            raise Definite(f"no connection: {error or 'not in time'}") from None
+            if not isinstance(error, Exception):
+                raise
+            if node is self._node:
+                await self.try_another_node()
+            raise _NotConnectedError(f"no connection: {str(error) or 'not in time'}") from None
         return facet
+
+    async def _disconnect(self) -> None:
+        while self._idle:
+            await self._idle.pop().close()
+
+
+class _NotConnectedError(Definite):
+    """A node could not be reached. The next call goes to another one."""

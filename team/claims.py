@@ -3,99 +3,157 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-import time
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, Literal
+import secrets
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from math import inf
+from typing import Any, Final, Self
 
-import msgspec
+from msgspec.structs import replace
 
-from kingslayer.errors import Definite, OpError
-from kingslayer.facets import Claim, TaskStatus
-from kingslayer.team.calls import PAUSE_S, Calls, UnreachableError
-from kingslayer.team.cards import TRIES, Card, Event
-from kingslayer.team.records import Records
-from kingslayer.team.sure_tasks import GIVE_BACK, SureTasks
+from kingslayer.errors import OpError, UsageError, describe
+from kingslayer.team.background import Job
+from kingslayer.team.calls import LOG, PAUSE_S, Calls, UnreachableError
+from kingslayer.team.card_index import CardIndex, NoTaskError
+from kingslayer.team.cards import Card, Event, LostError
+from kingslayer.team.keeping import RENEWALS, LeasedKey
+from kingslayer.team.limits import RESULT_BYTES_MAX, as_json, require_lease, require_names, require_time
+from kingslayer.team.store import Store
+from kingslayer.team.versions import UnreadableError
 
-LOG: Final = logging.getLogger("kingslayer.team")
-RENEWALS: Final = 5
-"""How often a claim is renewed in its time to live."""
-
+CHECK_S: Final = 1.0
 GIVE_BACK_S: Final = 3.0
+REPORT_S: Final = 3600.0
+"""How long an agent with finished work waits for a service that does not answer."""
 
 
-class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How a task ended, as the service stores it.
+def check_s(lease_s: float) -> float:
+    """Return how often an agent looks whether it still has its task."""
+    return min(CHECK_S, lease_s / RENEWALS)
 
-    Attributes:
-        state: how.
-        result: what the agent returned.
-        text: why it failed, or who cancelled it.
+
+class ClaimKeys:
+    """Makes the keys that say that the agents of claims live.
+
+    Args:
+        leases: calls of the facet "leases".
+        store: where the keys are.
+        now_s: the clock; see belief.now_s.
+        is_renewing: whether claims renew their keys in the background. A workload lets them lapse.
     """
 
-    state: Literal["completed", "failed", "cancelled"]
-    result: Any = None
-    text: str = ""
+    def __init__(self, leases: Calls, store: Store, now_s: Callable[[], float], *, is_renewing: bool = True) -> None:
+        self.is_renewing = is_renewing
+        self.leases = leases
+        self.now_s = now_s
+        self._store = store
 
+    async def new(self, lease_s: float) -> LeasedKey:
+        """Return a key that exists.
 
-class LostError(Exception):
-    """Somebody else has the task now, or it has ended. The message says who, or how."""
+        Raises:
+            UnreachableError: there was no answer for some time.
+        """
+        key = LeasedKey(self.leases, self._store.leased_name(f"live/{secrets.token_hex(8)}"), lease_s, self.now_s)
+        await self.leases.repeat(lambda: key.create(True))
+        return key
+
+    @staticmethod
+    def name_of(key: LeasedKey | None) -> str:
+        """Return the name by which a claim knows its key."""
+        return key.name.rpartition("/")[2] if key else ""
 
 
 class ClaimedTask:
-    """A task that this agent has claimed.
+    """A task that this agent has claimed. As a context manager, it ends as the body of Team.work does.
 
-    The service counts a claim as ended if its agent is silent for the task's time to live. Then others can have the
-    task. If nobody took it, the agent gets it back, and its work counts however late it comes.
+    If the agent is silent for the task's lease, others can have the task. If nobody took it, the agent gets it back,
+    and its work counts however late it comes.
 
     Args:
-        name: such as T-7.
-        card: what the task is.
-        claim: the claim that the service gave.
-        tasks: calls of the facet "tasks".
-        records: where the card is.
+        card: with this agent's claim.
+        payload: the work.
+        cards, keys: of the project.
+        key: the claim's key, which is renewed in the background; None if the claim ends at a fixed time.
 
     Attributes:
-        id, payload: of the task.
+        id, payload, type: of the task.
+        after: the ids of the tasks that it has waited for. Team.task returns their results.
+        epoch: grows with each claim of the task.
         result: set this to any JSON; it is stored when the task is completed.
         is_open: whether the task waits for a result of this agent.
-        lost: set if the agent has lost the task.
+        lost: set if the agent has lost the task. It should stop then: the next agent waits for that, up to one lease.
         lost_to: who has it now, or how it ended.
+        pause_s: after `fail` or `postpone`, how long nobody gets the task.
+        is_postponed: whether `postpone` has spared a try. It does so only POSTPONEMENTS_MAX times.
+        loop: the event loop of the agent's work.
     """
 
-    def __init__(self, name: str, card: Card, claim: Claim, tasks: Calls, records: Records) -> None:
-        self.id = name
-        self.payload = card.payload
+    def __init__(self, card: Card, payload: Any, cards: CardIndex, keys: ClaimKeys, key: LeasedKey | None) -> None:
+        assert card.claim is not None
+        self.id, self.payload, self.type, self.after, self.epoch = card.id, payload, card.type, card.after, card.epoch
         self.result: Any = None
         self.is_open = True
         self.lost = asyncio.Event()
         self.lost_to = ""
-        self._card = card
-        self._claim = claim
-        self._tasks = tasks
-        self._sure = SureTasks(tasks)
-        self._records = records
-        self._keeper = asyncio.create_task(self._keep())
+        self.pause_s = 0.0
+        self.is_postponed = False
+        self._card, self._claim = card, card.claim
+        self._cards, self._keys, self._key = cards, keys, key
+        self.loop = asyncio.get_running_loop()
+        self._overdue_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
+        self._is_overdue = False
+        self._keeper = Job(keys.leases.background, self._keep) if key and keys.is_renewing else None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await self.settle(error)
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether this process has a key for the claim, and so must end it."""
+        return self._key is not None
 
     async def complete(self) -> bool:
-        """Report the result. Return False if somebody else has taken the task meanwhile: then it does not count.
+        """Report the result. Return False if it does not count; `lost_to` says why.
 
-        While the service does not answer, this waits.
+        That is so if somebody else has taken the task meanwhile. A result that cannot be stored is a failure.
+
+        Raises:
+            UnreachableError: the service did not answer for REPORT_S.
         """
-        return await self._end(Outcome("completed", self.result))
+        try:
+            result = as_json("a result", self.result, RESULT_BYTES_MAX)
+        except UsageError as error:
+            if await self.fail(error.message):
+                self.lost_to = error.message
+            return False
+        return await self._end("completed", more={} if result is None else {f"task/{self.id}/result": result})
 
     async def fail(self, text: str) -> bool:
-        """Report a failure. After TRIES failures the task stays failed; before that, any agent can try it again.
+        """Report a failure, and return whether it counts. If the task has tries left, it is ready again after a pause.
 
         Args:
             text: why, such as the end of the output.
-
-        Returns:
-            Whether it counts, as for `complete`.
         """
-        if self._card.failures + 1 >= TRIES:
-            return await self._end(Outcome("failed", text=text))
-        return await self._end(None, self._event("failed", text))
+        return await self._end("failed", text)
+
+    async def postpone(self, pause_s: float | None = None, text: str = "") -> bool:
+        """Say "not now", as at a rate limit, and return whether that counts. It uses up no try.
+
+        Args:
+            pause_s: how long nobody gets the task. By default, twice as long as the last time.
+            text: why.
+        """
+        require_time("a pause", pause_s)
+        return await self._end("postponed", text, pause_s=pause_s)
+
+    async def offer(self, agent: str = "") -> bool:
+        """Give the task up, and keep it for a minute for this agent, or for any other one. Return whether it counts."""
+        require_names(*filter(None, [agent]))
+        return await self._end("offered", f"to {agent or 'any other agent'}", to=agent)
 
     async def give_back(self, text: str) -> None:
         """Let others have the task at once. If the service does not answer, they get it when the claim ends.
@@ -103,99 +161,164 @@ class ClaimedTask:
         Args:
             text: why.
         """
-        self._stop()
         try:
             async with asyncio.timeout(GIVE_BACK_S):
-                await self._note(self._event("given back", text))
-                await self._tasks.once("fail", self._claim, text)
-        except Definite:
-            pass  # it has ended, or somebody else has it already
-        except (OpError, UnreachableError, TimeoutError):
+                await self._end("given back", text)
+        except (UnreachableError, TimeoutError):
             LOG.warning("%s: it could not be given back; others get it in %g s", self.id, self._card.lease_s)
 
-    async def _end(self, outcome: Outcome | None, before: Event | None = None) -> bool:
-        """Give a claim up with an outcome; None: others may try the task again."""
-        self._stop()
+    async def extend(self, for_s: float) -> bool:
+        """Let a claim that no process renews last so long from now. Return False if the task is lost."""
+        require_lease(for_s)
+
+        def extended(card: Card) -> Card:
+            assert card.claim is not None
+            until_s = min(self._cards.time_s() + for_s, card.claim.since_s + (card.timeout_s or inf))
+            return card if card.claim.key else replace(card, claim=replace(card.claim, until_s=until_s))
+
         try:
-            if before is not None:
-                await self._patiently(lambda: self._note(before))
-            await self._patiently(lambda: self._report(outcome))
-            if outcome is not None:
-                await self._patiently(lambda: self._note(self._event(outcome.state, outcome.text)))
+            await self._change(extended)
         except LostError as reason:
-            self._lose(reason)
+            self._lose(str(reason))
+        return self.is_open
+
+    async def settle(self, error: BaseException | None = None) -> None:
+        """End the work: an Exception fails the task, another error gives it back, and without one it is completed."""
+        if not self.is_open:
+            await self._release()
+        elif isinstance(error, Exception):
+            await self.fail(describe(error))
+        elif error is not None:
+            await self.give_back("its agent stopped")
+        elif not await self.complete():
+            LOG.warning("the work on %s does not count: %s", self.id, self.lost_to)
+
+    async def wait_for_predecessors(self) -> None:
+        """Wait until the agents from which the task was taken have stopped, or their leases have ended."""
+        if not (keys := [f"live/{key}" for key in self._card.stopping]):
+            return
+        LOG.info("%s: waiting until its last agent has stopped", self.id)
+        try:
+            while any(await self._cards.store.get(*keys)):
+                await asyncio.sleep(PAUSE_S)
+        except BaseException:
+            await self.give_back("its agent stopped")
+            raise
+        self._overdue_s = self._keys.now_s() + (self._card.timeout_s or inf)
+
+    async def _end(
+        self, what: str, text: str = "", more: Mapping[str, Any] = {}, pause_s: float | None = None, to: str = ""
+    ) -> bool:
+        self.is_open = False
+        event = Event(what, self._claim.agent, self._cards.time_s(), text.encode(errors="replace").decode())
+
+        def ended(card: Card) -> Card:
+            if self._is_overdue:
+                raise LostError(self.lost_to)
+            return card.ended(event, pause_s, to)
+
+        try:
+            card = await self._report(event, ended, more)
+        except LostError as reason:
+            self._lose(str(reason))
             return False
+        finally:
+            await self._release()
+        self.pause_s = card.not_before_s - event.at_s if card.not_before_s else 0.0
+        self.is_postponed = card.postponements > self._card.postponements
+        if card.state == "completed" and card.is_awaited:
+            with suppress(UnreachableError, NoTaskError):
+                await self._cards.wake(self.id)
         return True
 
-    async def _report(self, outcome: Outcome | None) -> None:
-        """Tell the service how the task ended. If the claim has ended meanwhile, claim the task again first."""
-        result = GIVE_BACK if outcome is None else msgspec.to_builtins(outcome)
-        while (status := await self._sure.end(self._claim, result)) is not None:
-            await self._regain(status)
+    async def _report(self, event: Event, change: Callable[[Card], Card], more: Mapping[str, Any]) -> Card:
+        """Make a change as soon as the service answers: finished work must not be thrown away."""
+        end_s, is_repeated = self._keys.now_s() + REPORT_S, False
+        while True:
+            try:
+                if is_repeated:
+                    with suppress(NoTaskError):
+                        card = await self._cards.card(self.id)
+                        if any((each.by, each.at_s) == (event.by, event.at_s) for each in card.events):
+                            return card
+                return await self._change(change, more)
+            except UnreachableError as error:
+                if self._keys.now_s() >= end_s or not self._keeper:  # without a keeper, the caller can come again
+                    raise
+                if not is_repeated:
+                    LOG.warning("%s. %s is finished; trying again for up to an hour", error.message, self.id)
+                is_repeated = True
+
+    async def _change(self, change: Callable[[Card], Card], more: Mapping[str, Any] = {}) -> Card:
+        """Change the card as its holder.
+
+        Raises:
+            LostError: this agent is not its holder any more.
+        """
+        token = self._claim.token
+        try:
+            return await self._cards.change(self.id, lambda card: change(card.held(token, self._cards.time_s())), more)
+        except NoTaskError:
+            raise LostError("the service does not know it any more") from None
+        except UnreadableError as error:
+            raise LostError(error.message) from None
+
+    async def _release(self) -> None:
+        """Say that this agent does not work on the task any more."""
+        if self._keeper:
+            await self._keeper.stop()
+        if self._is_overdue:
+            await self._report_overdue()
+        key, self._key = self._key, None
+        if key:
+            await key.remove()
 
     async def _keep(self) -> None:
         """Renew the claim until the task ends or is lost."""
-        is_silent = False
+        now_s, lease_s = self._keys.now_s, self._card.lease_s
+        renewed_s, is_cut_off = now_s(), False
         while True:
-            await asyncio.sleep(self._card.lease_s / RENEWALS)
+            await asyncio.sleep(min(check_s(lease_s), max(0, self._overdue_s - now_s())))
+            if self.is_open and now_s() >= self._overdue_s:
+                self._is_overdue = True
+                self._lose(f"it ran longer than its time limit of {self._card.timeout_s:g} s")
+                return await self._report_overdue()
             try:
-                try:
-                    self._claim = await self._tasks.once("offer", self._claim, self._claim.worker)
-                except OpError:
-                    await self._regain(await self._status())
-                is_silent = False
+                if self._key and now_s() - renewed_s >= lease_s / RENEWALS:
+                    with suppress(OpError):
+                        await self._key.renew()
+                        renewed_s = now_s()
+                await self._check()
+                is_cut_off = False
             except UnreachableError as error:
-                if not is_silent:
+                if not is_cut_off and self.is_open:
                     LOG.warning("%s. The work on %s goes on", error.message, self.id)
-                is_silent = True
+                is_cut_off = True
             except LostError as reason:
-                self._lose(reason)
-                return
+                if self.is_open:  # otherwise this agent has just ended it
+                    self._lose(str(reason))
+                return None
+            if not self.is_open:
+                self._overdue_s = inf
 
-    async def _regain(self, status: TaskStatus) -> None:
-        """Find the present claim of this agent, or claim the task again if nobody has it.
+    async def _check(self) -> None:
+        """Look whether this agent still has the task. If it seemed to be silent, show that it is not."""
+        card = await self._change(lambda card: card)
+        named = card.claim.key if card.claim else ""
+        if (await self._cards.store.get(f"live/{named}")) == [None]:
+            self._key = await self._keys.new(self._card.lease_s)
+            claim = replace(self._claim, key=ClaimKeys.name_of(self._key))
+            await self._change(lambda card: replace(card, claim=claim))
 
-        Raises:
-            LostError: somebody else has it, or it has ended.
-        """
-        task, me = self._claim.task, self._claim.worker
-        if status.state == "claimed" and status.worker == me:
-            self._claim = Claim(task, me, status.epoch)  # a renewal happened whose answer was lost
-        elif status.state == "claimed":
-            raise LostError(f"{status.worker} has it now")
-        elif status.state == "submitted":
-            try:
-                self._claim = await self._tasks.once("claim", me, self._card.needs, task)
-            except OpError:
-                await asyncio.sleep(PAUSE_S)  # the caller comes again
-        else:
-            raise LostError(f"it is {msgspec.convert(status.result, Outcome).state if status.result else 'over'}")
+    async def _report_overdue(self) -> None:
+        event = Event("failed", self._claim.agent, self._cards.time_s(), self.lost_to)
+        with suppress(LostError, UnreachableError):  # then it counts as silent
+            await self._change(lambda card: card.overdue(event))
 
-    async def _status(self) -> TaskStatus:
-        found = await self._sure.status(self._claim.task)
-        if found is None:
-            raise LostError("the service does not know it any more")
-        return found
-
-    async def _note(self, event: Event) -> None:
-        await self._records.update(self.id, Card, lambda card: (card or self._card).after(event))
-
-    def _event(self, what: Any, text: str = "") -> Event:
-        return Event(what, self._claim.worker, time.time(), text)
-
-    async def _patiently(self, do: Callable[[], Awaitable[None]]) -> None:
-        """Do it as soon as the service answers: finished work must not be thrown away."""
-        while True:
-            try:
-                return await do()
-            except UnreachableError as error:
-                LOG.warning("%s. %s is finished; trying again", error.message, self.id)
-
-    def _stop(self) -> None:
+    def _lose(self, reason: str) -> None:
         self.is_open = False
-        self._keeper.cancel()
-
-    def _lose(self, reason: LostError) -> None:
-        self.is_open = False
-        self.lost_to = str(reason)
-        self.lost.set()
+        self.lost_to = self.lost_to or reason
+        if asyncio.get_running_loop() is self.loop:
+            self.lost.set()
+        elif not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(self.lost.set)

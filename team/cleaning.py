@@ -1,6 +1,6 @@
 """What a leader does about agents that died: it writes down that their tasks are free again.
 
-The service itself frees a task when its agent is silent for too long. So a leader that is late, or that is replaced
+A task is free when the key of its claim is gone, whoever leads. So a leader that is late, or that is replaced
 meanwhile, cannot take a task from anybody.
 """
 
@@ -19,15 +19,16 @@ async def clean_up(roster: Roster, board: Board) -> AsyncIterator[str]:
         UnreachableError: the service does not answer.
     """
     _, gone = await roster.look()
+    _, claimed = await board.busy() if gone else ({}, [])
+    gone = [name for name in gone if not any(task.agent == name for task in claimed)]
     tasks = await board.all() if gone else []
     for name in gone:
         left = [task for task in tasks if _was_left(task, name)]
-        if not any(task.state == "claimed" and task.agent == name for task in left):
-            yield f"{name} is gone" + (f", and left {', '.join(task.id for task in left)}" if left else "")
-            await roster.forget(name)
+        yield f"{name} is gone" + (f", and left {', '.join(task.id for task in left)}" if left else "")
+        await roster.forget(name)
 
 
 def _was_left(task: TaskInfo, name: str) -> bool:
     """Return whether an agent had a task, and gave neither a result nor the task back."""
     last = next((event.what for event in reversed(task.events) if event.by == name), None)
-    return last in ("claimed", "silent")
+    return last in ("claimed", "silent", "set aside")

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 import shutil
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from typing import IO, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple
 
 from kingslayer.errors import UsageError
+from kingslayer.team import orphans
 
 STOP_S: Final = 5.0
 """How long a command may take to end after SIGTERM."""
 TAIL_BYTES: Final = 4000
+RESULT_BYTES: Final = 100_000
 TICK_S: Final = 0.2
 
 
@@ -26,10 +29,12 @@ class Ended(NamedTuple):
     Attributes:
         code: its exit code; 128 and the number of the signal if a signal ended it.
         output: the end of what it printed, if that was kept.
+        stdout: what it printed on its standard output, if that was kept: the last RESULT_BYTES.
     """
 
     code: int
     output: str
+    stdout: str = ""
 
 
 def require(command: Sequence[str]) -> None:
@@ -64,17 +69,21 @@ async def run(
     """
     terminal = os.dup(0) if is_talking and os.isatty(0) else None
     numbers = (str(stop_s), str(until_s()), "-" if terminal is None else str(terminal))
+    mark = f"KINGSLAYER_COMMAND_{secrets.token_hex(8)}"
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "kingslayer.team.supervisor", *numbers), *command,
+        *(sys.executable, "-P", "-m", "kingslayer.team.supervisor", *numbers, mark), *command,
         stdin=PIPE, stdout=output, stderr=output, env={**os.environ, **variables},
         start_new_session=terminal is None, pass_fds=() if terminal is None else (terminal,),
     )  # fmt: skip
     if terminal is not None:
         os.close(terminal)
-    tail = bytearray()
+    tail, stdout = _Tail(TAIL_BYTES), _Tail(RESULT_BYTES)
     copying = [
-        asyncio.create_task(_copy(source, target, tail))
-        for source, target in ((process.stdout, sys.stdout.buffer), (process.stderr, sys.stderr.buffer))
+        asyncio.create_task(_copy(source, target, tails))
+        for source, target, tails in (
+            (process.stdout, sys.stdout.buffer, (tail, stdout)),
+            (process.stderr, sys.stderr.buffer, (tail,)),
+        )
         if source is not None
     ]
     try:
@@ -84,10 +93,44 @@ async def run(
     finally:
         assert process.stdin is not None
         process.stdin.close()
-        await process.wait()
+        await ended(asyncio.create_task(process.wait()))
+        if (process.returncode or 0) < 0:  # the supervisor was killed
+            orphans.kill(mark, process.pid)
         for task in copying:
             task.cancel()
-    return Ended(process.returncode or 0, tail.decode(errors="replace"))
+    code = process.returncode or 0
+    cut = f"[the first {stdout.dropped:,} bytes are left out]\n" if stdout.dropped else ""
+    return Ended(code if code >= 0 else 128 - code, tail.text, cut + stdout.text)
+
+
+async def ended(ending: asyncio.Task[Any]) -> None:
+    """Wait for a task's end, even if this is cancelled again: afterwards the agent tells others that they can begin."""
+    cancelled = None
+    while not ending.done():
+        try:
+            await asyncio.wait([ending])
+        except asyncio.CancelledError as error:
+            cancelled = error
+    if cancelled:
+        raise cancelled
+
+
+class _Tail:
+    """The last bytes of some output."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self.dropped = 0
+        self._bytes_max = bytes_max
+        self._data = bytearray()
+
+    @property
+    def text(self) -> str:
+        return self._data.decode(errors="replace")
+
+    def add(self, data: bytes) -> None:
+        self._data += data
+        self.dropped += max(0, len(self._data) - self._bytes_max)
+        del self._data[: -self._bytes_max]
 
 
 async def _watch(process: Process, until_s: Callable[[], float]) -> None:
@@ -102,11 +145,11 @@ async def _watch(process: Process, until_s: Callable[[], float]) -> None:
                 process.stdin.write(f"{new_s}\n".encode())
 
 
-async def _copy(source: asyncio.StreamReader, target: IO[bytes], tail: bytearray) -> None:
+async def _copy(source: asyncio.StreamReader, target: IO[bytes], tails: Sequence[_Tail]) -> None:
     """Show the output as it comes, and keep its end."""
     while data := await source.read(1 << 16):
-        tail += data
-        del tail[:-TAIL_BYTES]
+        for tail in tails:
+            tail.add(data)
         with suppress(OSError):  # nobody reads it any more
             target.write(data)
             target.flush()

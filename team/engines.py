@@ -2,56 +2,46 @@
 
 from __future__ import annotations
 
-import re
+import os
 import socket
+import ssl
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+from urllib.parse import unquote
 
-from kingslayer.errors import Definite, UsageError
+from kingslayer.errors import UsageError
+from kingslayer.team.addresses import Address, parse, without_secret
 
 Facets = Mapping[str, Sequence[Callable[[], Any]]]
-"""By the name of a facet, what makes a client of it at each node."""
+"""By the name of a facet, what makes a client of it at each node. Real services also have "health"."""
 
-FACETS: Final = ("register", "leases", "tasks")
-"""The facets that a team needs."""
-FORMS: Final = (
-    "coordinator://SECRET@HOST:PORT, as `kingslayer team serve` prints it, or etcd://HOST:PORT. "
-    "Further nodes can follow, each after a comma"
-)
+FACETS: Final = ("register", "leases", "keyspace", "tasks")
+"""The facets that a team needs. "tasks" has the tasks of release 0.1."""
+IN_MEMORY: Final = "memory:"
+REPLY_BYTES_MAX: Final = 1 << 30
 
 
 async def facets_at(address: str) -> Facets:
     """Return clients of the service at an address.
 
     Args:
-        address: as in FORMS; or "memory:" for a service in this process, which nobody else can reach, for tests.
+        address: as in addresses.FORMS; or "memory:" for a service in this process, which nobody else can reach.
 
     Raises:
-        UsageError: there is no such kind of service, or no host is known.
+        UsageError: there is no such kind of service, no host is known, or a certificate cannot be read.
     """
-    if address == "memory:":
+    if address == IN_MEMORY:
         return await _in_memory()
-    parts = _parts(address)
-    kinds = _SERVICES[parts.scheme](parts.secret)
-    addresses = _found(parts.nodes)
-    return {name: [partial(kind, node) for node in addresses] for name, kind in kinds.items()}
+    parts = parse(address)
+    kinds = _coordinator(parts) if parts.scheme == "coordinator" else _etcd(parts)
+    nodes = _found(parts.nodes)
+    return {name: [partial(kind, node, host) for node, host in nodes.items()] for name, kind in kinds.items()}
 
 
-def secret_of(address: str) -> str:
-    """Return the secret in the address of a coordinator; "" if it has none."""
-    return _parts(address).secret
-
-
-def without_secret(address: str) -> str:
-    """Return an address as it may be shown."""
-    scheme, slashes, rest = address.partition("://")
-    return scheme + slashes + rest.rpartition("@")[2]
-
-
-def node_command(ip: str, port: int, folder: Path, member: str) -> Sequence[str]:
+def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: bool = False) -> Sequence[str]:
     """Return the command that runs a node of a coordinator.
 
     Args:
@@ -59,6 +49,7 @@ def node_command(ip: str, port: int, folder: Path, member: str) -> Sequence[str]
         port: for clients. It uses the next one, too.
         folder: for its data.
         member: the address of a service that it joins; "" to begin a new one.
+        is_alone: it removes all other members, without asking them.
 
     Raises:
         UsageError: this is no address of a coordinator.
@@ -67,69 +58,73 @@ def node_command(ip: str, port: int, folder: Path, member: str) -> Sequence[str]
     flags: dict[str, object] = {"client-port": port, "data": folder, "cluster": "team"}
     own = f"{ip}:{port + 1}"
     if member:
-        parts = _parts(member)
+        parts = parse(member)
         if parts.scheme != "coordinator":
             raise UsageError(f"{without_secret(member)!r} is no coordinator", "write what its `serve` printed")
-        flags |= {"join": _found(parts.nodes)[0], "address": own}
+        flags |= {"join": next(iter(_found(parts.nodes))), "address": own}
     else:
         flags |= {"node": 1, "members": own}
-    return [sys.executable, "-m", node, *(f"--{name}={value}" for name, value in flags.items())]
+    words = [f"--{name}={value}" for name, value in flags.items()]
+    return [sys.executable, "-m", node, *words, *(["--force-new-cluster"] if is_alone else [])]
 
 
-class _Parts(NamedTuple):
-    """The parts of an address. Each node is "host:port"."""
-
-    scheme: str
-    secret: str
-    nodes: Sequence[str]
+def client_address(member: str) -> str:
+    """Return where a node of `node_command` has its clients, from its name in the list of members."""
+    ip, _, port = member.rpartition(":")
+    return f"{ip}:{int(port) - 1}"
 
 
-async def with_all_nodes(address: str) -> str:
-    """Return the address of a coordinator with all of its present nodes, the given one first.
-
-    Raises:
-        OpError: the given node does not answer.
-    """
-    from kingslayer.clusters.systems.coordinator.connection import Connection
-
-    parts = _parts(address)
-    connection = Connection(parts.nodes[0], parts.secret)
-    try:
-        await connection.open()
-        members = (await connection.read("/members"))["members"]
-    except OSError as error:
-        raise Definite(str(error)) from None
-    finally:
-        await connection.close()
-    peers = [member["address"].rpartition(":") for member in members]
-    others = [f"{ip}:{int(port) - 1}" for ip, _, port in peers]  # see node_command
-    return f"coordinator://{parts.secret}@{','.join(dict.fromkeys([parts.nodes[0], *others]))}"
+_Kinds = Mapping[str, Callable[[str, str], Any]]
+"""By the name of a facet, what makes a client of it from "ip:port" and the name of that host."""
 
 
-def _parts(address: str) -> _Parts:
-    found = re.fullmatch(r"(\w+)://(?:([^@/]+)@)?([^@/]+:\d+)/?", address)
-    if found and found[1] in _SERVICES and all(re.fullmatch(r"[^:\s]+:\d+", node) for node in found[3].split(",")):
-        return _Parts(found[1], found[2] or "", found[3].split(","))
-    raise UsageError(f"{without_secret(address)!r} is no address of a team's service", f"write {FORMS}")
-
-
-def _etcd(_: str) -> _Kinds:
+def _etcd(address: Address) -> _Kinds:
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # or each failed handshake prints lines of its own
+    from kingslayer.clusters.systems.etcd.access import Access
     from kingslayer.clusters.systems.etcd.system import Etcd
 
+    user, _, password = address.secret.partition(":")
+    ca, cert, key = _certificates(address.files)
+    access = Access(address.scheme == "etcds", ca, cert, key, unquote(user), unquote(password))
+
+    def client(kind: Any, node: str, host: str) -> Any:
+        return kind(node).secured(access, host)
+
     load = Etcd().load  # it explains how to install the client's library
-    classes = {"register": "EtcdRegister", "leases": "EtcdLeases", "tasks": "EtcdTasks"}
-    return {name: load(name, kind) for name, kind in classes.items()}
+    return {name: partial(client, load(name, f"Etcd{name.title()}")) for name in (*FACETS, "health")}
 
 
-def _coordinator(secret: str) -> _Kinds:
+def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
+    """Return the PEM of the authority, the client's certificate and its key. gRPC would not say what is wrong."""
+    context, tried = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ""
+    try:
+        found = [files[name].read_bytes() if name in files else None for name in ("ca", "cert", "key")]
+        if "ca" in files:
+            tried = f"{files['ca']} is no certificate in PEM"
+            context.load_verify_locations(files["ca"])
+        if "cert" in files:
+            tried = f"{files['cert']} and {files['key']} are no certificate and its key, in PEM"
+            context.load_cert_chain(files["cert"], files["key"], password="")
+    except ssl.SSLError as error:
+        raise UsageError(tried, "a key must not have a password") from error
+    except OSError as error:
+        raise UsageError(f"cannot read {error.filename}: {error.strerror}", "is its path right?") from error
+    return found
+
+
+def _coordinator(address: Address) -> _Kinds:
     from kingslayer.clusters.systems.coordinator.connection import Connection
+    from kingslayer.clusters.systems.coordinator.health import CoordinatorHealth
+    from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace
     from kingslayer.clusters.systems.coordinator.leases import CoordinatorLeases
     from kingslayer.clusters.systems.coordinator.register import CoordinatorRegister
     from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
 
-    connect = partial(Connection, secret=secret)
-    classes = (CoordinatorRegister, CoordinatorLeases, CoordinatorTasks)
-    return {name: partial(kind, connect=connect) for name, kind in zip(FACETS, classes, strict=True)}
+    def client(kind: Any, node: str, _: str) -> Any:
+        return kind(node, connect=partial(Connection, secret=address.secret, bytes_max=REPLY_BYTES_MAX))
+
+    classes = (CoordinatorRegister, CoordinatorLeases, CoordinatorKeyspace, CoordinatorTasks, CoordinatorHealth)
+    return {name: partial(client, kind) for name, kind in zip((*FACETS, "health"), classes, strict=True)}
 
 
 async def _in_memory() -> Facets:
@@ -142,20 +137,15 @@ async def _in_memory() -> Facets:
     return {name: [partial(system.facets[name], nodes[0], {})] for name in FACETS}
 
 
-def _found(nodes: Sequence[str]) -> list[str]:
-    """Look the hosts up: the clients take only IP addresses. One that is unknown now is left out."""
-    found, problem = [], ""
+def _found(nodes: Sequence[str]) -> dict[str, str]:
+    """Return the hosts by "ip:port": the clients take only IP addresses. One that is unknown now is left out."""
+    found, problem = {}, ""
     for node in nodes:
         host, _, port = node.rpartition(":")
         try:
-            found.append(f"{socket.gethostbyname(host)}:{port}")
-        except OSError as error:
+            found[f"{socket.gethostbyname(host)}:{port}"] = host
+        except (OSError, UnicodeError) as error:
             problem = f"the host {host!r} is unknown: {error}"
     if not found:
         raise UsageError(problem, "is its name right?")
     return found
-
-
-_Kinds = Mapping[str, Callable[[str], Any]]
-"""By the name of a facet, what makes a client of it at "ip:port"."""
-_SERVICES: Final[Mapping[str, Callable[[str], _Kinds]]] = {"etcd": _etcd, "coordinator": _coordinator}

@@ -1,43 +1,73 @@
 """Files that one agent changes at a time.
 
 All holds are in one record, because patterns of paths can overlap. Each names a key that lives as long as the lease of
-its holder. A lease that has ended never comes back. So whoever finds that a hold has ended can remove it later, too.
+its holder. A holder that has stopped says goodbye: it removes its hold. Others remove a hold one lease after they found
+its key gone, because its holder may believe in the key for so long; see Belief.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager
+from math import inf
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
-from kingslayer.errors import OpError
-from kingslayer.team.calls import Calls, UnreachableError
-from kingslayer.team.cards import require_lease
-from kingslayer.team.keeping import LOG, LeasedKey, LeaseLostError
-from kingslayer.team.patterns import overlap, parts_of
+from kingslayer.errors import HarnessError, Indefinite, OpError, UsageError
+from kingslayer.team.belief import machine
+from kingslayer.team.calls import LOG, Calls, UnreachableError
+from kingslayer.team.keeping import LeasedKey, LeaseLostError
+from kingslayer.team.limits import LEASE_S, NAMES_MAX
+from kingslayer.team.patterns import choices_of, conflict
 from kingslayer.team.records import Records
 
 HOLDS: Final = "holds"
 POLL_S: Final = 0.5
 
 
-class Hold(msgspec.Struct, frozen=True):
+class HeldError(HarnessError):
+    """Another agent holds the files."""
+
+    exit_code = 1
+
+
+class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
     """Files that an agent holds.
 
     Attributes:
         pattern: of their paths.
         agent: that holds them.
         since_s: the time of day on its machine, in seconds since 1970.
+        more: further patterns.
+        lease_s: of its key.
+        machine, pid: of the agent's process; see belief.machine.
+        gone_s: by machine, when an agent there found the key gone, on that machine's clock belief.now_s. It is stored
+            so that a command that only tries can succeed later.
     """
 
     pattern: str
     agent: str
     since_s: float
+    more: tuple[str, ...] = ()
+    lease_s: float = LEASE_S
+    machine: str = ""
+    pid: int = 0
+    gone_s: dict[str, float] = {}
+
+    @property
+    def patterns(self) -> tuple[str, ...]:
+        """All patterns."""
+        return self.pattern, *self.more
+
+    def meets(self, patterns: Collection[str]) -> bool:
+        """Return whether a file can belong to this hold and to one of these patterns."""
+        return any(conflict(own, other) for own in self.patterns for other in patterns)
 
 
 _Holds = dict[str, Hold]
@@ -59,6 +89,10 @@ class FileHolds:
         self._leases = leases
         self._records = records
         self._now_s = now_s
+        self._holders: dict[str, asyncio.Task[object] | None] = {}
+
+    async def _stored(self) -> _Holds:
+        return await self._records.read(HOLDS, _Holds) or {}
 
     async def present(self) -> _Holds:
         """Return all holds that have not ended.
@@ -66,72 +100,102 @@ class FileHolds:
         Raises:
             UnreachableError: the service does not answer.
         """
-        known = await self._records.read(HOLDS, _Holds) or {}
+        known = await self._stored()
         return {key: hold for key, hold in known.items() if await self._leases.read("read", key) is not None}
 
+    async def standing(self) -> _Holds:
+        """Return the holds that keep others out. Note which keys are gone, and remove what nobody can believe in."""
+        known = await self._stored()
+        gone = {key for key in known if await self._leases.read("read", key) is None}
+        now_s, here = self._now_s(), machine()
+
+        def swept(now: _Holds | None) -> _Holds:
+            return {
+                key: replace(hold, gone_s={here: now_s, **hold.gone_s}) if key in gone else hold
+                for key, hold in (now or {}).items()
+                if now_s < hold.gone_s.get(here, inf) + hold.lease_s
+            }
+
+        return await self._records.update(HOLDS, _Holds, swept) if gone else known
+
     @asynccontextmanager
-    async def hold(self, pattern: str, lease_s: float) -> AsyncIterator[LeasedKey]:
-        """Wait until nobody else holds any of these files, and hold them while the body works; see Team.hold."""
-        require_lease(lease_s)
-        told, key = None, None
-        while key is None:
-            other = await self.other(pattern)
-            if other is None:
-                with suppress(OpError):
-                    key = await self.take(pattern, lease_s)
-            elif other != told:
-                told = other
-                LOG.info("%s holds %s. Waiting", other.agent, other.pattern)
-            if key is None:
-                await asyncio.sleep(POLL_S)
-        lost = f"{self._me} stopped, because it may not hold {pattern!r} any more"
+    async def hold(
+        self, patterns: Sequence[str], lease_s: float, wait_s: float = inf, around: Collection[str] = ()
+    ) -> AsyncIterator[LeasedKey]:
+        """Wait until nobody else holds any of these files, and hold them while the body works; see Team.hold.
+
+        `around` are the keys of the holds whose command this process is.
+        """
+        if not 0 < len(patterns) <= NAMES_MAX or not wait_s >= 0:
+            raise UsageError(f"a hold has 1 to {NAMES_MAX} patterns, and waits for 0 s or more")
+        for pattern in patterns:
+            choices_of(pattern)
+        key = await self._wait(patterns, lease_s, self._now_s() + wait_s, around)
+        self._holders[key.name] = asyncio.current_task()
+        lost = f"{self._me} stopped, because it may not hold {patterns[0]!r} any more"
         try:
             async with key.kept(LeaseLostError(lost, "try again; `kingslayer team` shows who has the files now")):
                 yield key
         finally:
-            await key.remove()
+            del self._holders[key.name]
+            await self.release(key)
 
-    async def other(self, pattern: str) -> Hold | None:
-        """Return a hold of the same files; None if there is none.
-
-        Raises:
-            UsageError: this is no path of a repository.
-            UnreachableError: the service does not answer.
-        """
-        parts_of(pattern)
-        return next((hold for hold in (await self.present()).values() if _conflict(hold.pattern, pattern)), None)
-
-    async def take(self, pattern: str, lease_s: float) -> LeasedKey | None:
+    async def take(self, patterns: Sequence[str], lease_s: float) -> LeasedKey | tuple[str, Hold]:
         """Hold files if nobody else does.
 
         Returns:
-            The key that exists as long as the hold; None if somebody else holds one of the files.
+            The key that exists as long as the hold; or the name of another hold's key, and that hold.
 
         Raises:
             OpError, UnreachableError: nobody knows whether they are held. Soon they certainly are not.
         """
-        known = await self._records.read(HOLDS, _Holds) or {}
-        gone = known.keys() - (await self.present()).keys()
+        if other := _other(await self.standing(), patterns):
+            return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
-        mine = Hold(pattern, self._me, time.time())
+        mine = Hold(patterns[0], self._me, time.time(), tuple(patterns[1:]), lease_s, machine(), os.getpid())
 
         def enter(now: _Holds | None) -> _Holds:
-            others = {each: hold for each, hold in (now or {}).items() if each not in gone}
-            if key.name in others or any(_conflict(hold.pattern, pattern) for hold in others.values()):
-                return now or {}
-            return {**others, key.name: mine}
+            now = now or {}
+            return now if key.name in now or _other(now, patterns) else {**now, key.name: mine}
 
         try:
             await key.create(self._me)
-            # Nobody removes the hold before its lease ends. So it is held if the lease can still be renewed.
-            if key.name in await self._records.update(HOLDS, _Holds, enter) and await key.renew():
-                return key
-        except (OpError, UnreachableError):
-            await key.remove()
+            holds = await self._records.update(HOLDS, _Holds, enter)
+            if key.name not in holds and (other := _other(holds, patterns)):
+                await key.remove()
+                return other
+            if not await key.renew():  # nobody removes a hold whose key exists
+                raise Indefinite("the lease ended before the hold began")
+        except (OpError, UnreachableError, asyncio.CancelledError):
+            await self.release(key)
             raise
-        await key.remove()
-        return None
+        return key
+
+    async def release(self, key: LeasedKey) -> bool:
+        """Say goodbye, after all work on the files has stopped. Return whether the service has confirmed it."""
+
+        def leave(now: _Holds | None) -> _Holds:
+            return {name: hold for name, hold in (now or {}).items() if name != key.name}
+
+        return await key.say_goodbye(lambda: self._records.update(HOLDS, _Holds, leave))
+
+    async def _wait(self, patterns: Sequence[str], lease_s: float, end_s: float, around: Collection[str]) -> LeasedKey:
+        told = None
+        while not isinstance(found := await self._leases.repeat(lambda: self.take(patterns, lease_s)), LeasedKey):
+            name, other = found
+            what = f"{other.agent} holds {', '.join(other.patterns)}"
+            if name in around or self._holders.get(name, False) is asyncio.current_task():
+                raise UsageError(f"this hold would wait for itself: {what}", "name all patterns in one hold")
+            if other.gone_s:
+                what += f", and is gone. That ends within {other.lease_s:g} s, when it has certainly stopped"
+            if self._now_s() >= end_s:
+                raise HeldError(what, "try again later; `kingslayer team` shows all holds")
+            if what != told:
+                told = what
+                LOG.info("%s. Waiting", what)
+            await asyncio.sleep(min(POLL_S, end_s - self._now_s()))
+        return found
 
 
-def _conflict(one: str, other: str) -> bool:
-    return overlap(parts_of(one), parts_of(other))
+def _other(holds: _Holds, patterns: Sequence[str]) -> tuple[str, Hold] | None:
+    return next(((key, hold) for key, hold in holds.items() if hold.meets(patterns)), None)

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
-from kingslayer.errors import HarnessError, OpError
+from kingslayer.errors import Definite, HarnessError, OpError
+from kingslayer.team.background import Job
 from kingslayer.team.belief import Belief
-from kingslayer.team.calls import PAUSE_S, Calls
+from kingslayer.team.calls import ANSWER_S, LOG, PAUSE_S, Calls
 
-LOG: Final = logging.getLogger("kingslayer.team")
 RENEWALS: Final = 5
 """How often a lease is renewed in its time to live. Stopping may take as long as the time between two renewals."""
 TICK_S: Final = 0.1
+ANSWER_MIN_S: Final = 0.5
+"""A request about a lease may take so long, however short the lease is."""
 
 
 class LeaseLostError(HarnessError):
@@ -50,7 +51,7 @@ class LeasedKey:
 
     @property
     def until_s(self) -> float:
-        """The time until which the key certainly exists, on the clock `now_s`. It grows with each renewal."""
+        """Until when no other agent takes the holder's place, on the clock `now_s`. It grows with each renewal."""
         return self._belief.until_s
 
     def has_time(self) -> bool:
@@ -58,22 +59,27 @@ class LeasedKey:
         return self._reason is None and self._belief.holds(self._now_s() + self.stop_s)
 
     def is_held(self) -> bool:
-        """Return whether the key exists. It never says yes if the key might be gone."""
-        return self._belief.holds(self._now_s())
+        """Return whether this agent holds the key and may go on. It never says yes if another one might hold it."""
+        return self._reason is None and self._belief.holds(self._now_s())
 
     def stop(self, reason: HarnessError) -> None:
         """Let the work stop soon, though the key exists. The error is raised where `kept` was entered."""
         self._reason = reason
 
     async def create(self, value: Any) -> None:
-        """Create the key.
+        """Create the key. After an error this can be repeated, as long as nobody else knows the key's name.
 
         Raises:
             OpError: perhaps it does not exist.
         """
-        lease = await self._leases.once("grant", self._lease_s)
-        self._lease, self.ttl_s = lease.id, lease.ttl_s
-        await self.write(value)
+        if self._lease is None:
+            lease = await self._leases.once("grant", self._lease_s)
+            self._lease, self.ttl_s = lease.id, lease.ttl_s
+        try:
+            await self.write(value)
+        except Definite:
+            self._lease = None
+            raise
 
     async def write(self, value: Any) -> None:
         """Change the key's value.
@@ -86,13 +92,19 @@ class LeasedKey:
     async def renew(self) -> bool:
         """Renew the lease once. Return whether the key exists.
 
+        Only a linearizable read proves that: a renewal may come from a deposed leader of the service, or, after a
+        restore, belong to another lease with the same id.
+
         Raises:
             OpError: the outcome is unknown.
         """
         asked_s = self._now_s()
-        if await self._leases.once("keep_alive", self._lease):
-            self._belief.confirmed(asked_s)
+        is_renewed = self._lease is not None and await self._leases.once("keep_alive", self._lease)
+        if is_renewed and await self._leases.once("read", self.name) is not None:
+            if self._lease is not None:  # it may have been ended meanwhile
+                self._belief.confirmed(asked_s)
             return True
+        self._lease = None
         self._belief.refused()
         return False
 
@@ -102,15 +114,31 @@ class LeasedKey:
         Raises:
             OpError: the outcome is unknown. The key ends with its lease.
         """
+        lease, self._lease = self._lease, None
         self._belief.refused()
-        removed: bool = await self._leases.once("revoke", self._lease, limit_s=self.stop_s)
-        return removed
+        limit_s = min(max(self.stop_s, ANSWER_MIN_S), ANSWER_S)
+        return lease is not None and bool(await self._leases.once("revoke", lease, limit_s=limit_s))
 
     async def remove(self) -> None:
         """Remove the key, if it was created and the service answers."""
-        if self._lease is not None:
-            with suppress(OpError):
-                await self.end()
+        with suppress(OpError):
+            await self.end()
+
+    async def say_goodbye(self, write: Callable[[], Awaitable[object]]) -> bool:
+        """Remove the key, and let `write` tell the others that they need not wait for this agent's belief to end.
+
+        Returns:
+            Whether the others were told.
+        """
+        self.stop(LeaseLostError("this agent has said goodbye"))
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                await write()
+        except (HarnessError, TimeoutError):
+            return False
+        finally:
+            await self.remove()
+        return True
 
     @asynccontextmanager
     async def kept(self, lost: LeaseLostError) -> AsyncIterator[None]:
@@ -119,7 +147,7 @@ class LeasedKey:
         Args:
             lost: raised if the body was cancelled because the key may be gone soon.
         """
-        renewing = asyncio.create_task(self._renew_always())
+        renewing = Job(self._leases.background, self._renew_always)
         watching = None
         try:
             async with asyncio.timeout(None) as limit:
@@ -139,13 +167,13 @@ class LeasedKey:
         while True:
             await asyncio.sleep(min(PAUSE_S, self.stop_s) if is_cut_off else self.stop_s)
             try:
-                async with asyncio.timeout(self.stop_s):
+                async with asyncio.timeout(max(self.stop_s, ANSWER_MIN_S)):
                     if not await self.renew():
                         return
                 is_cut_off = False
             except (OpError, TimeoutError) as error:
                 if not is_cut_off:
-                    LOG.warning("a lease could not be renewed: %s. Trying again", error or "no answer")
+                    LOG.warning("a lease could not be renewed: %s. Trying again", str(error) or "no answer")
                 is_cut_off = True
                 await self._leases.try_another_node()
 

@@ -2,27 +2,37 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from kingslayer.errors import OpError
-from kingslayer.team.calls import PATIENCE_S, Calls
+import msgspec
+
+from kingslayer.errors import Definite
+from kingslayer.team.calls import Calls, ConflictError
 from kingslayer.team.versions import decode, encode
 
 T = TypeVar("T")
-_PREFIX: Final = "team/"
+DEFAULT_PROJECT: Final = "default"
 
 
 class Records:
-    """Records by their names.
+    """The records of one project, by their names.
 
     Args:
         register: calls of the facet.
+        project: its name.
+
+    Attributes:
+        prefix: of the project's keys.
     """
 
-    def __init__(self, register: Calls) -> None:
+    def __init__(self, register: Calls, project: str = DEFAULT_PROJECT) -> None:
         self._register = register
+        self.prefix = "team/" if project == DEFAULT_PROJECT else f"teams/{project}/"
+
+    def of_service(self) -> Records:
+        """Return the records that all projects of the service share."""
+        return Records(self._register, "*")
 
     async def read(self, name: str, kind: type[T]) -> T | None:
         """Return a record; None if there is none.
@@ -30,7 +40,7 @@ class Records:
         Raises:
             UnreachableError: there was no answer for some time.
         """
-        return _decode(name, await self._register.read("read", _PREFIX + name), kind)
+        return _decode(name, await self._register.read("read", self.prefix + name), kind)
 
     async def update(self, name: str, kind: type[T], change: Callable[[T | None], T]) -> T:
         """Replace a record by what `change` makes of it, in one step. Return the new record.
@@ -45,20 +55,21 @@ class Records:
         Raises:
             UnreachableError: there was no answer for some time.
         """
-        end_s = asyncio.get_running_loop().time() + PATIENCE_S
-        while True:
-            old = await self._register.read("read", _PREFIX + name)
+
+        async def attempt() -> T:
+            old = await self._register.read("read", self.prefix + name)
             before = _decode(name, old, kind)
             new = change(before)
-            if new == before:
-                return new
-            try:
-                await self._register.once("cas", _PREFIX + name, old, encode(new, before, old))
-            except OpError as error:  # somebody was faster, or the outcome is unknown: look again
-                if asyncio.get_running_loop().time() >= end_s:
-                    raise self._register.unreachable(error) from None
-            else:
-                return new
+            if new != before:
+                try:
+                    await self._register.once("cas", self.prefix + name, old, encode(new, before, old))
+                except Definite as error:
+                    if error.observed is msgspec.UNSET or error.observed == old:
+                        raise
+                    raise ConflictError from None
+            return new
+
+        return await self._register.repeat(attempt)
 
 
 def _decode(name: str, value: Any, kind: type[T]) -> T | None:

@@ -12,12 +12,16 @@ from typing import Final
 import msgspec
 
 from kingslayer.errors import OpError
+from kingslayer.team.background import Job
 from kingslayer.team.calls import Calls, UnreachableError
-from kingslayer.team.cards import LEASE_S
 from kingslayer.team.keeping import RENEWALS, LeasedKey
+from kingslayer.team.limits import LEASE_S
 from kingslayer.team.records import Records
+from kingslayer.team.versions import UnreadableError, decode, encode
 
 LEAVE_S: Final = 1.0
+LOAD_STEP: Final = 0.5
+"""An agent tells its load again when it has changed by so much. etcd keeps every write, so a heartbeat is none."""
 _AGENTS: Final = "agents"
 """The record with the names of all agents that have not left. Some may have died."""
 
@@ -28,10 +32,11 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         name: of the agent.
         since_s: when it came, by the time of day on its machine, in seconds since 1970.
-        heard_s: when it was last heard of, by the same clock.
+        heard_s: it was last heard of at this time or later.
         can: its capabilities.
         stands: the elections in which it is a candidate.
         load: how busy its machine is: 1.0 means that all of its cores are.
+        lease_s: if it is silent for so long, it is gone.
     """
 
     name: str
@@ -40,6 +45,7 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
     can: tuple[str, ...] = ()
     stands: tuple[str, ...] = ()
     load: float = 0.0
+    lease_s: float = LEASE_S
 
 
 class Roster:
@@ -54,12 +60,11 @@ class Roster:
 
     def __init__(self, me: str, leases: Calls, records: Records, now_s: Callable[[], float]) -> None:
         self._me = Agent(me, time.time())
-        self._lease_s = LEASE_S
         self._leases = leases
         self._records = records
         self._now_s = now_s
         self._changed = asyncio.Event()
-        self._staying: asyncio.Task[None] | None = None
+        self._staying: Job | None = None
 
     @property
     def me(self) -> Agent:
@@ -75,20 +80,23 @@ class Roster:
             stands: the elections in which it is a candidate.
             lease_s: if it is silent for so long, in seconds, it is gone. Of several calls, the shortest time counts.
         """
-        self._lease_s = min(self._lease_s, lease_s)
         before = self._me
         can, stands = (tuple(sorted({*old, *new})) for old, new in ((before.can, can), (before.stands, stands)))
-        self._me = msgspec.structs.replace(before, can=can, stands=stands)
+        self._me = msgspec.structs.replace(before, can=can, stands=stands, lease_s=min(before.lease_s, lease_s))
         if self._staying is None:
-            self._staying = asyncio.create_task(self._stay())
+            self._staying = Job(self._leases.background, self._stay)
         elif self._me != before:
-            self._changed.set()
+            self._leases.background.call(self._changed.set)
+
+    def withdraw(self, election: str) -> None:
+        """Stop being a candidate."""
+        self._me = msgspec.structs.replace(self._me, stands=tuple(each for each in self._me.stands if each != election))
+        self._leases.background.call(self._changed.set)
 
     async def leave(self) -> None:
         """Remove this agent."""
         if self._staying is not None:
-            self._staying.cancel()
-            await asyncio.wait([self._staying])
+            await self._staying.stop()
 
     async def look(self) -> tuple[list[Agent], list[str]]:
         """Return the agents that are here, and the names of those that are gone without a word.
@@ -97,8 +105,12 @@ class Roster:
             UnreachableError: the service does not answer.
         """
         names = await self._records.read(_AGENTS, list[str]) or []
-        found = await asyncio.gather(*(self._leases.read("read", _key(name)) for name in names))
-        present = [msgspec.convert(agent, Agent) for agent in found if agent is not None]
+        found = await asyncio.gather(*(self._leases.read("read", self._key(name)) for name in names))
+        present = []
+        for stored in filter(None, found):
+            with suppress(UnreadableError):
+                agent = decode("an agent", stored, Agent)
+                present.append(msgspec.structs.replace(agent, heard_s=max(agent.heard_s, time.time() - agent.lease_s)))
         return present, [name for name, agent in zip(names, found, strict=True) if agent is None]
 
     async def forget(self, name: str) -> None:
@@ -108,19 +120,23 @@ class Roster:
     async def _stay(self) -> None:
         name = self._me.name
         key: LeasedKey | None = None
+        told, told_load = self._me, 0.0
         try:
             while True:
                 self._changed.clear()
                 with suppress(OpError, UnreachableError):
-                    if key is None or not await key.renew():
-                        new = LeasedKey(self._leases, _key(name), self._lease_s, self._now_s)
-                        await new.create(msgspec.to_builtins(self.me))
-                        key = new
-                    else:
-                        await key.write(msgspec.to_builtins(self.me))
+                    traits, me = self._me, self.me
+                    if key is None or traits.lease_s != told.lease_s or not await key.renew():
+                        new = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
+                        await new.create(encode(me))
+                        key, told, told_load = new, traits, me.load
+                    elif traits != told or abs(me.load - told_load) >= LOAD_STEP:
+                        await key.write(encode(me))
+                        told, told_load = traits, me.load
                     await self._records.update(_AGENTS, list[str], lambda old: [*dict.fromkeys([*(old or ()), name])])
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(self._changed.wait(), self._lease_s / RENEWALS)
+                    async with asyncio.timeout(self._me.lease_s / RENEWALS):
+                        await self._changed.wait()
         finally:
             if key is not None:
                 with suppress(TimeoutError, UnreachableError):
@@ -128,6 +144,5 @@ class Roster:
                         await self.forget(name)  # first, or it would seem to have died
                         await key.remove()
 
-
-def _key(name: str) -> str:
-    return f"team/agent/{name}"
+    def _key(self, name: str) -> str:
+        return f"{self._records.prefix}agent/{name}"

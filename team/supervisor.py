@@ -1,12 +1,13 @@
 """The process between an agent and its command. It ends the command when the agent dies, or when its lease may end.
 
-    python -m kingslayer.team.supervisor STOP_S UNTIL_S TERMINAL COMMAND…
+    python -m kingslayer.team.supervisor STOP_S UNTIL_S TERMINAL MARK COMMAND…
 
 Each line on stdin is a new UNTIL_S: the time, on a clock that goes on while the machine sleeps, at which no process of
 the command may be left. The agent sends it with each renewal of its lease. If the agent stands still, no line comes,
 and the command ends in time all the same. When stdin closes, the command has to end at once.
 
-TERMINAL is the descriptor of the terminal from which the command reads, or "-".
+TERMINAL is the descriptor of the terminal from which the command reads, or "-". MARK is the name of a variable that
+every process of the command inherits; see orphans.py.
 
 The command gets SIGTERM, and STOP_S seconds later SIGKILL. Its exit code is that of this process.
 """
@@ -24,6 +25,7 @@ from functools import partial
 from math import inf
 
 from kingslayer.clusters.agent.processes import LIBC, PR_SET_CHILD_SUBREAPER, descendants, die_with, parents
+from kingslayer.team import orphans
 
 TICK_S = 0.1
 """Timers stand still while a machine sleeps. So the clock is looked at as often as this."""
@@ -37,10 +39,11 @@ class Supervisor:
         stop_s: how long the command may take to end.
         until_s: when it must have ended.
         terminal: the descriptor from which the command reads.
+        mark: of the command's processes.
         command: its arguments.
     """
 
-    def __init__(self, stop_s: float, until_s: float, terminal: int, command: list[str]) -> None:
+    def __init__(self, stop_s: float, until_s: float, terminal: int, mark: str, command: list[str]) -> None:
         self._stop_s = stop_s
         self._until_s = until_s
         self._kill_s = inf
@@ -54,7 +57,9 @@ class Supervisor:
         signal.signal(signal.SIGTERM, lambda *_: self._end())
         LIBC.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # orphans of the command become ours, so that we can end them
         dies_with_us = partial(die_with, os.getpid())
-        self._process = subprocess.Popen(command, stdin=terminal, preexec_fn=dies_with_us)  # noqa: S603
+        self._watchdog = orphans.start_watchdog(mark)
+        environment = {**os.environ, mark: "1"}
+        self._process = subprocess.Popen(command, stdin=terminal, env=environment, preexec_fn=dies_with_us)  # noqa: S603
 
     def watch(self) -> int:
         """Return the exit code of the command when all of its processes have ended."""
@@ -102,8 +107,13 @@ class Supervisor:
 
 def _signal_all(number: int) -> bool:
     """Send a signal to every process below this one. Return whether there was one."""
-    found = descendants(os.getpid(), parents())
-    for pid in found:
+    parent_of = parents()
+    found = descendants(os.getpid(), parent_of)
+
+    def depth(pid: int) -> int:
+        return 1 + depth(parent_of[pid]) if pid in found else 0
+
+    for pid in sorted(found, key=depth):  # a script whose child ends first would run its next line
         with suppress(ProcessLookupError):
             os.kill(pid, number)
     return bool(found)
@@ -111,12 +121,13 @@ def _signal_all(number: int) -> bool:
 
 def main() -> None:
     """Run the command."""
-    stop_s, until_s, terminal, *command = sys.argv[1:]
+    stop_s, until_s, terminal, mark, *command = sys.argv[1:]
     source = subprocess.DEVNULL if terminal == "-" else int(terminal)
     try:
-        supervisor = Supervisor(float(stop_s), float(until_s), source, command)
+        supervisor = Supervisor(float(stop_s), float(until_s), source, mark, command)
     except OSError as error:
         print(f"cannot start {command[0]}: {error.strerror}", file=sys.stderr)
+        _signal_all(signal.SIGKILL)
         sys.exit(CANNOT_START)
     sys.exit(supervisor.watch())
 

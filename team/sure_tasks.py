@@ -1,4 +1,4 @@
-"""Requests about tasks whose outcome is always known: after an error, the service is asked what happened."""
+"""Requests to the facet "tasks", where release 0.1 keeps its tasks. After an error, a read shows what happened."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ class SureTasks:
             UnreachableError: the service does not answer. The task may have been added.
         """
 
-        async def is_there() -> bool:
-            return await self.status(task.id) is not None
+        async def attempt() -> None:
+            if await self.status(task.id) is None:
+                await self._tasks.once("submit", task)
 
-        await self._tasks.settle(is_there, "submit", task)
+        await self._tasks.repeat(attempt)
 
     async def status(self, task: str) -> TaskStatus | None:
         """Return the status of a task; None if there is none.

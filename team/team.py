@@ -1,35 +1,52 @@
-"""The team, as an agent sees it: the Python interface."""
+"""The team, as an agent sees it: the Python interface.
+
+Every method that asks the service raises UnreachableError if that does not answer. A change may have happened then.
+"""
 
 from __future__ import annotations
 
-import asyncio
+import os
 import secrets
 import socket
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from math import inf
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
-from kingslayer.errors import describe
-from kingslayer.team import belief
-from kingslayer.team.board import Board, TaskInfo
+from kingslayer.errors import UsageError
+from kingslayer.team import belief, places
+from kingslayer.team.addresses import without_secret
+from kingslayer.team.background import Background, thread_loop
+from kingslayer.team.backups import Backups
+from kingslayer.team.board import NUMBERED, Board, TaskInfo
 from kingslayer.team.calls import Calls, UnreachableError
-from kingslayer.team.cards import LEASE_S
-from kingslayer.team.claims import LOG, ClaimedTask
-from kingslayer.team.engines import Facets, facets_at, without_secret
+from kingslayer.team.card_index import CardIndex
+from kingslayer.team.cards import PAUSE_S, TRIES, Card
+from kingslayer.team.claiming import Claimer
+from kingslayer.team.claims import ClaimedTask, ClaimKeys
+from kingslayer.team.elections import Elections, skip_epochs
+from kingslayer.team.engines import FACETS, IN_MEMORY, Facets, facets_at
 from kingslayer.team.holds import FileHolds, Hold
 from kingslayer.team.keeping import LeasedKey
-from kingslayer.team.leader_state import LeaderState
-from kingslayer.team.leading import Candidate, Elections, Leading, write_notes
-from kingslayer.team.places import default_address
-from kingslayer.team.records import Records
+from kingslayer.team.leader_state import LeaderEvent, LeaderState
+from kingslayer.team.leaderships import SUBTREE, Leaderships
+from kingslayer.team.leading import Candidate, Leading, require_candidate, write_notes
+from kingslayer.team.limits import LEASE_S, require_lease, require_names, require_time
+from kingslayer.team.node_health import Health, Nodes
+from kingslayer.team.old_tasks import OldTasks
+from kingslayer.team.records import DEFAULT_PROJECT, Records
 from kingslayer.team.roster import Agent, Roster
+from kingslayer.team.store import Store, Transaction
+from kingslayer.team.values import Value, Values
+from kingslayer.team.working import Worker
 
-POLL_S: Final = 1.0
-"""How often an idle agent asks for work."""
+_REASON_CHARS_MAX: Final = 1000
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -39,8 +56,12 @@ class Status(msgspec.Struct, frozen=True):
         at_s: the time of day, in seconds since 1970.
         leaders: the state of each election that there ever was.
         agents: those that are here.
-        tasks: all, the oldest first.
+        tasks: all, the oldest first. A summary has only the claimed ones, without their payloads.
         holds: which agent holds which files.
+        counts: by state, how many tasks there are.
+        needs: for each set of capabilities that ready tasks need, the id of the next such task.
+        health: of the service's nodes.
+        project: its name.
     """
 
     at_s: float
@@ -48,6 +69,10 @@ class Status(msgspec.Struct, frozen=True):
     agents: Sequence[Agent]
     tasks: Sequence[TaskInfo]
     holds: Sequence[Hold]
+    counts: Mapping[str, int] = {}
+    needs: Mapping[str, Sequence[str]] = {}
+    health: Health | None = None
+    project: str = DEFAULT_PROJECT
 
 
 class Team:
@@ -56,107 +81,166 @@ class Team:
     Args:
         facets: the service.
         where: its address, for messages.
-        now_s: a clock that goes on while the machine sleeps, in seconds.
+        now_s: a clock that goes on while the machine sleeps, in seconds. A simulated one is also the time of day.
+        project, name: see `connect`.
+        leads: by election, the epoch of the leader whose command this program is.
+        background: where leases are renewed; by default on the caller's event loop.
 
     Attributes:
         me: the name of this agent.
+        project: the name of the team's project.
     """
 
-    def __init__(self, facets: Facets, where: str = "", now_s: Callable[[], float] = belief.now_s) -> None:
-        self.me = f"{socket.gethostname()}-{secrets.token_hex(3)}"
+    def __init__(
+        self, facets: Facets, where: str = "", now_s: Callable[[], float] = belief.now_s, *,
+        project: str = DEFAULT_PROJECT, name: str = "", leads: Mapping[str, int] = {},
+        background: Background | None = None,
+    ) -> None:  # fmt: skip
+        require_names(*filter(None, [name]))
+        self.me = name or f"{socket.gethostname()[:50]}-{secrets.token_hex(3)}"
+        self.project = project
         self._now_s = now_s
-        self._calls = {name: Calls(nodes, where) for name, nodes in facets.items()}
-        leases, tasks = self._calls["leases"], self._calls["tasks"]
-        self._records = Records(self._calls["register"])
-        self._elections = Elections(leases, self._records, now_s)
-        self._board = Board(self.me, tasks, self._records)
-        self._roster = Roster(self.me, leases, self._records, now_s)
-        self._holds = FileHolds(self.me, leases, self._records, now_s)
-        self._in_hand: list[ClaimedTask] = []
+        self._calls = {facet: Calls(facets[facet], where, background) for facet in FACETS}
+        leases, store = self._calls["leases"], Store(self._calls["keyspace"], project)
+        self._nodes = Nodes(facets.get("health", ()), where, leases.background)
+        self._records = records = Records(self._calls["register"], project)
+        self._cards = cards = CardIndex(store, time.time if now_s is belief.now_s else now_s)
+        self._elections = Elections(leases, records, now_s)
+        self._leaderships = Leaderships(self._elections, store, leads)
+        old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
+        self._board = Board(self.me, cards, records, old, self._leaderships.fence)
+        self._values = Values(self.me, store, self._leaderships.fence)
+        self._roster = Roster(self.me, leases, records, now_s)
+        self._holds = FileHolds(self.me, leases, records, now_s)
+        self._claimer = Claimer(self.me, cards, ClaimKeys(leases, store, now_s))
+        self._worker = Worker(self._claimer, self._board, self._roster, self._leaderships, now_s)
+        self._backups = Backups(self._board, cards, records, self._elections, self._values)
 
-    async def add(self, payload: Any, needs: Sequence[str] = (), priority: int = 0, lease_s: float = LEASE_S) -> str:
-        """Add a task.
+    # Tasks
+
+    async def add(
+        self, payload: Any, needs: Sequence[str] = (), priority: int = 0, lease_s: float = LEASE_S, *,
+        id: str = "", type: str = "", after: Sequence[str] = (), subtree: str = "",  # noqa: A002 (as in TaskInfo)
+        deadline_s: float | None = None, timeout_s: float | None = None, tries: int = TRIES, pause_s: float = PAUSE_S,
+        preferred: Sequence[str] = (), excluded: Sequence[str] = (), affinity: str = "",
+    ) -> str:  # fmt: skip
+        """Add a task, and return its id, such as T-7. Times are in seconds.
 
         Args:
             payload: the work: any JSON.
             needs: what an agent must be able to do to get it.
             priority: greater ones are done first.
-            lease_s: if its agent is silent for so long, in seconds, others can have the task.
-
-        Returns:
-            Its id, such as T-7.
+            lease_s: if its agent is silent for so long, others can have the task.
+            id: an id of your own. Adding the same id and payload again adds nothing.
+            type: a name for the kind of work, for the agent.
+            after: the ids of tasks that must be completed first.
+            subtree: a path such as backend/api. The leader of the nearest election at or above it gets the task.
+            deadline_s: no try begins later than so long from now.
+            timeout_s: a try that takes longer has failed, and its agent is told to stop.
+            tries: after so many failures and silent agents, the task stays failed.
+            pause_s: after the first failure. It is doubled each time.
+            preferred: these agents take the task before others of its priority, and other agents after them.
+            excluded: these agents never get it.
+            affinity: an agent prefers the tasks whose affinity it had last.
 
         Raises:
-            UsageError: the payload is too long.
-            UnreachableError: the service does not answer. The task may have been added.
+            UsageError: the payload is too large, a constraint is impossible, or another task has this id.
+            LeaseLostError: this agent acts for a leader that was replaced.
         """
-        return await self._board.add(payload, needs, priority, lease_s)
+        require_time("a deadline", deadline_s)
+        needs = (*_names(needs), *([SUBTREE + subtree.strip("/")] if subtree else []))
+        card = Card(
+            id or NUMBERED, 0, "waiting" if after else "ready", None, type, needs, priority, lease_s,
+            None if deadline_s is None else self._cards.time_s() + deadline_s, timeout_s, tries, pause_s,
+            _names(preferred), _names(excluded), affinity, _names(after),
+        )  # fmt: skip
+        if id == NUMBERED:
+            raise UsageError(f"ids such as {id} are given by the team", "choose another id, or none")
+        return await self._board.add(card, payload)
 
     async def tasks(self) -> list[TaskInfo]:
-        """Return all tasks, the oldest first.
-
-        Raises:
-            UnreachableError: the service does not answer.
-        """
+        """Return all tasks, the oldest first."""
         return await self._board.all()
+
+    async def task(self, task: str) -> TaskInfo:
+        """Return one task. Raises UsageError if there is none with this id."""
+        return await self._board.one(task)
 
     async def cancel(self, task: str) -> None:
         """End a task without a result. An agent that works on it stops.
 
         Raises:
             UsageError: there is no such task, or it has ended.
-            UnreachableError: the service does not answer.
+            LeaseLostError: this agent acts for a leader that was replaced.
         """
         await self._board.cancel(task)
 
     async def retry(self, task: str) -> None:
-        """Let agents try a task again. An agent that works on it stops.
+        """Let agents try a task again. An agent that works on it stops first.
 
         Raises:
-            UsageError: there is no such task, or it is ready or completed.
-            UnreachableError: the service does not answer.
+            UsageError: there is no such task, or it is waiting, ready or completed.
+            LeaseLostError: this agent acts for a leader that was replaced.
         """
         await self._board.retry(task)
 
-    async def work(
+    async def prune(self, older_than_s: float = 0.0, *, failed: bool = False) -> list[str]:
+        """Remove completed and cancelled tasks, and return their ids. A task that an unfinished one names stays.
+
+        Args:
+            older_than_s: only those that ended at least so many seconds ago.
+            failed: also failed ones.
+        """
+        require_time("an age", older_than_s)
+        return await self._board.prune(older_than_s, ["completed", "cancelled", *(["failed"] if failed else [])])
+
+    def work(
         self, can: Sequence[str] = (), *, wait: bool = False, steal_s: float = inf
     ) -> AsyncGenerator[ClaimedTask, None]:
-        """Claim one task after the other, and yield each. It is kept while the body of the loop works.
+        """Claim one task after the other, and yield each. It is kept while the body of the loop works, or blocks.
 
         At the end of the body the task is completed, with the `result` that the body has set. If the body raises an
-        exception, the task has failed, as soon as the team is closed. After `break`, it is given back.
+        exception, the task has failed. After `break`, it is given back.
 
         Args:
             can: what this agent can do.
-            wait: for new tasks. Otherwise the loop ends when there is no task for this agent.
+            wait: for new tasks, and for a service that has answered before. Otherwise the loop ends when no task for
+                this agent is ready or paused.
             steal_s: if no task is free, take one over from an agent that has had it for so long, in seconds.
+        """
+        return self._worker.work(_names(can), wait=wait, steal_s=steal_s)
+
+    async def claim(self, task: str = "", can: Sequence[str] = (), for_s: float | None = None) -> ClaimedTask | None:
+        """Claim this task, or else the next one; return None if there is no next one.
+
+        Args:
+            task: an id.
+            can: what this agent can do.
+            for_s: keep the claim for so many seconds, also when this program ends; see `resume`. Without it, the claim
+                is renewed until the task ends or the team is closed.
 
         Raises:
-            UnreachableError: the service does not answer. With `wait`, only its first answer must come soon.
+            NotFreeError: this agent cannot have the named task now.
         """
-        self._roster.appear(can)
-        is_known = False
-        while True:
-            try:
-                task = await self._board.claim(can)
-                if task is None and steal_s < inf:
-                    task = await self._board.steal(can, steal_s)
-                is_known = True
-            except UnreachableError as error:
-                if not (wait and is_known):
-                    raise
-                LOG.warning("%s. Trying again", error.message)
-                continue
-            if task is None:
-                if not wait:
-                    return
-                await asyncio.sleep(POLL_S)
-                continue
-            self._in_hand.append(task)
-            yield task
-            self._in_hand.remove(task)
-            if task.is_open and not await task.complete():
-                LOG.warning("the work on %s does not count: %s", task.id, task.lost_to)
+        return await self._worker.claim(task, _names(can), for_s)
+
+    async def steal(
+        self, agent: str = "", can: Sequence[str] = (), after_s: float = 0.0, for_s: float | None = None
+    ) -> ClaimedTask | None:
+        """Take over the oldest task of a busy agent, as soon as that has stopped. Return None if there is none.
+
+        Args:
+            agent: its name. Without one, any agent will do, but no task that was stolen before.
+            can, for_s: see `claim`.
+            after_s: only a task that the agent has had for so many seconds.
+        """
+        return await self._worker.steal(agent, _names(can), after_s, for_s)
+
+    async def resume(self, task: str) -> ClaimedTask:
+        """Return a task that an agent of this name has claimed with `for_s`. Raises NotFreeError if it has not."""
+        return await self._claimer.resume(task)
+
+    # Elections
 
     def lead(
         self, name: str, lease_s: float = LEASE_S, can: Sequence[str] = (), load_max: float = inf
@@ -165,12 +249,12 @@ class Team:
 
         If nobody leads, the best candidate is elected: one that can do what is needed, on a machine that is not busy.
 
-        The body is cancelled before the lease can have ended. A body that blocks the event loop cannot be cancelled: it
+        The body is cancelled before another agent can lead. A body that blocks the event loop cannot be cancelled: it
         must ask `is_leader()` before each step that only a leader may do.
 
         Args:
             name: of the election.
-            lease_s: if the leader is silent for so long, in seconds, another agent leads.
+            lease_s: if the leader is silent for so long, in seconds, it stops. Another agent leads one lease later.
             can: what this agent can do; see `elect`.
             load_max: while its machine is busier than this, the agent makes way for a candidate whose machine is less
                 busy. 1.0 means that all cores are busy.
@@ -178,72 +262,141 @@ class Team:
         Raises:
             LeaseLostError: the body was cancelled, because this agent may not lead any more.
             SteppedDownError: the body was cancelled, because there is a better candidate.
-            UnreachableError: the service does not answer.
         """
-        self._roster.appear(can, [name], lease_s)
-        candidate = Candidate(name, self._elections, self._roster, self._board, self._now_s)
-        return candidate.lead(lease_s, load_max)
+        candidate = Candidate(name, self._elections, self._roster, self._board, self._leaderships, self._now_s)
+        return candidate.lead(lease_s, _names(can), load_max)
 
     async def leader(self, name: str) -> LeaderState:
-        """Return the state of an election. If its `agent` is None, nobody leads.
-
-        Raises:
-            UnreachableError: the service does not answer.
-        """
+        """Return the state of an election. If its `agent` is None, nobody leads."""
         return await self._elections.look(name)
 
-    async def elect(self, name: str, reason: str, needs: Sequence[str] = ()) -> None:
+    def leader_events(self, name: str) -> AsyncIterator[LeaderEvent]:
+        """Yield who leads an election now, if anybody does, and then each change, in order."""
+        return self._elections.watch(name)
+
+    async def elect(self, name: str, reason: str, needs: Sequence[str] = (), to: str = "") -> None:
         """Ask for the best leader. If there is a better one, the present leader stops its work and makes way.
 
         Args:
             name: of the election.
             reason: why. The history of the election has it.
             needs: what the leader should be able to do, from now on.
+            to: the candidate that is to lead, whoever is best.
 
         Raises:
-            UsageError: there was no such election.
-            UnreachableError: the service does not answer.
+            UsageError: there was no such election, or there is no such candidate.
         """
-        await self._elections.wish(name, reason, needs)
+        wish, needs = reason[:_REASON_CHARS_MAX] or "somebody asked for an election", _names(needs)
+        await self._leaderships.fence(Transaction(self._cards.store))
+        if to:
+            await require_candidate(self._roster, name, to)
+        await self._elections.wish(name, lambda now: replace(now, wish=wish, needs=tuple(needs), successor=to))
+
+    async def vote(self, name: str, candidate: str) -> None:
+        """Vote for a candidate. A vote stands until this agent casts another one; "" takes it back.
+
+        Of the candidates that can do what is needed, the one with the most votes leads.
+
+        Raises:
+            UsageError: there was no such election, or there is no such candidate.
+        """
+        if candidate:
+            await require_candidate(self._roster, name, candidate)
+        wish = f"{self.me} votes for {candidate or 'nobody'}"
+        await self._elections.wish(name, lambda now: replace(now.voted(self.me, candidate), wish=wish))
 
     async def note(self, name: str, epoch: int, text: str) -> None:
         """Leave notes for the next leader on behalf of the leader of an epoch; see Leading.note."""
         await write_notes(self._elections, name, epoch, text)
 
-    def hold(self, pattern: str, lease_s: float = LEASE_S) -> AbstractAsyncContextManager[LeasedKey]:
+    # Files
+
+    def hold(
+        self, pattern: str | Sequence[str], lease_s: float = LEASE_S, *, wait_s: float = inf
+    ) -> AbstractAsyncContextManager[LeasedKey]:
         """Wait until no other agent holds any of these files, and hold them while the body works.
 
-        This keeps out only those who ask, too. The body is cancelled before the lease can have ended.
+        This keeps out only those who ask, too. The body is cancelled before another agent can hold the files.
 
         Args:
-            pattern: paths from the root of the repository, such as "src/auth/**".
-            lease_s: if the holder is silent for so long, in seconds, another agent can have the files.
+            pattern: paths from the root of the repository, such as "src/{auth,db}/**"; or several such patterns.
+            lease_s: if the holder is silent for so long, in seconds, it stops. Others get the files one lease later.
+            wait_s: how long to wait, in seconds; 0 only tries.
 
         Raises:
+            HeldError: another agent still holds one of the files after `wait_s`.
             LeaseLostError: the body was cancelled, because another agent may hold the files soon.
-            UnreachableError: the service does not answer.
-            UsageError: this is no such path.
+            UsageError: this is no such path, or the hold would wait for itself.
         """
+        require_lease(lease_s)
         self._roster.appear(lease_s=lease_s)
-        return self._holds.hold(pattern, lease_s)
+        patterns = [pattern] if isinstance(pattern, str) else [*pattern]
+        return self._holds.hold(patterns, lease_s, wait_s, os.environ.get(places.HOLDS, "").split())
 
     async def held_files(self) -> list[Hold]:
-        """Return which agent holds which files.
-
-        Raises:
-            UnreachableError: the service does not answer.
-        """
+        """Return which agent holds which files."""
         return [*(await self._holds.present()).values()]
 
-    async def status(self) -> Status:
-        """Return who leads, who is here, and all tasks.
+    # Agreed values
 
-        Raises:
-            UnreachableError: the service does not answer.
+    async def propose(self, key: str, value: Any, *, first: bool = False) -> Any:
+        """Let all agents agree on a value, which is any small JSON, and return the agreed one.
+
+        With `first`, a value that the key has already stays: of several proposals, the first one wins.
         """
+        return await self._values.propose(key, value, first=first)
+
+    async def get(self, key: str, default: Any = None) -> Any:
+        """Return the agreed value of a key; `default` if there is none."""
+        found = await self._values.get(key)
+        return default if found is None else found.value
+
+    def watch(self, prefix: str = "") -> AsyncIterator[Value]:
+        """Yield the present values of the keys with a prefix, and then every change, once and in order."""
+        return self._values.watch(prefix)
+
+    # The whole team
+
+    async def summary(self) -> Status:
+        """Return the status with only the claimed tasks. Its cost does not grow with the number of tasks."""
         at_s = time.time()
-        agents, _ = await self._roster.look()
-        return Status(at_s, await self._elections.all(), agents, await self._board.all(), await self.held_files())
+        (agents, _), queue = await self._roster.look(), await self._claimer.queue()
+        counts, claimed = await self._board.busy()
+        first = {ticket.needs: ticket.id for ticket, _ in reversed(queue.ready) if ticket.needs}
+        needs = {task: needs for needs, task in reversed(first.items())}
+        leaders, holds = await self._elections.all(), await self.held_files()
+        health = None
+        with suppress(UnreachableError):  # a user of etcd may not be allowed to see it
+            health = await self.health()
+        return Status(at_s, leaders, agents, claimed, holds, counts, needs, health, self.project)
+
+    async def status(self) -> Status:
+        """Return who leads, who is here, and all tasks."""
+        summary, tasks = await self.summary(), await self.tasks()
+        return replace(summary, tasks=tasks, counts=Counter(task.state for task in tasks))
+
+    async def health(self) -> Health:
+        """Return which nodes of the service are up. This works without a majority."""
+        return await self._nodes.health()
+
+    async def remove_node(self, node: str) -> None:
+        """Remove a node of a coordinator for good, by its id. Raises UsageError if that would leave no majority."""
+        await self._nodes.remove(node)
+
+    async def export(self) -> bytes:
+        """Return a backup of the tasks, elections and values. Agents can go on working meanwhile."""
+        return b"".join([line async for line in self._backups.export()])
+
+    async def restore(self, backup: bytes, name: str = "the backup") -> int:
+        """Fill this team, which has no tasks, from what `export` returned. Return the number of tasks.
+
+        Claimed tasks become ready, and further epochs are greater than all earlier ones.
+        """
+        return await self._backups.restore(backup, name)
+
+    async def skip_epochs(self) -> None:
+        """Say that the whole service went back to a snapshot. Further epochs are greater than all that it forgot."""
+        await skip_epochs(self._records.of_service())
 
     async def close(self, error: BaseException | None = None) -> None:
         """Leave the team. Tasks that this agent still has are given back.
@@ -251,29 +404,42 @@ class Team:
         Args:
             error: the exception that ended the work; the tasks have failed with it.
         """
-        for task in self._in_hand:
-            if task.is_open and isinstance(error, Exception):
-                await task.fail(describe(error))
-            elif task.is_open:
-                await task.give_back("its agent stopped")
-        await self._roster.leave()
-        for calls in self._calls.values():
-            await calls.close()
+        try:
+            await self._worker.close(error)
+        finally:
+            await self._roster.leave()
+            await self._nodes.close()
+            for calls in self._calls.values():
+                await calls.close()
+
+
+def _names(names: Collection[str]) -> tuple[str, ...]:
+    """Return names without repeats. One text is one name, not a list of letters."""
+    found = (names,) if isinstance(names, str) else tuple(dict.fromkeys(names))
+    require_names(*found)
+    return found
 
 
 @asynccontextmanager
-async def connect(on: str = "") -> AsyncIterator[Team]:
+async def connect(on: str = "", *, project: str = "", name: str = "") -> AsyncIterator[Team]:
     """Join a team.
 
     Args:
-        on: the address of its service. Without it, the variable KINGSLAYER_TEAM names the service; and without that,
-            it is the one that was last started on this machine.
+        on: the address of its service. By default, the variable KINGSLAYER_TEAM names it, or else `kingslayer team
+            init`; or it is the one that was last started in this repository, or else on this machine.
+        project: the team on that service. By default, the variable KINGSLAYER_PROJECT names it, or else `init`.
+        name: of this agent. By default it is in the variable KINGSLAYER_NAME, or else random.
 
     Raises:
         UsageError: there is no such service.
     """
-    address = on or default_address()
-    team = Team(await facets_at(address), without_secret(address))
+    place = places.find(on, project)
+    make = partial(Team, project=place.project, name=name or os.environ.get(places.NAME, ""))
+    if place.address == IN_MEMORY:
+        team = make(await facets_at(IN_MEMORY))
+    else:
+        facets, where = await facets_at(place.address), without_secret(place.address)
+        team = make(facets, where, leads=place.leaderships(), background=Background(thread_loop()))
     try:
         yield team
     except BaseException as error:

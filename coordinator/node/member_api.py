@@ -56,7 +56,9 @@ def _remove(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
 
 
 def _health(replica: Replica, client: Hashable, name: str, fields: Fields) -> Outcome:
-    return outcome(DONE, members=replica.health.of(replica.state.members.now))
+    """List the applied members, and those of the newest entry: after a start without a majority, nothing is applied."""
+    health = replica.health.of
+    return outcome(DONE, members=health(replica.state.members.now), newest=health(replica.raft.members.now))
 
 
 MEMBER_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {

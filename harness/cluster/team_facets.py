@@ -2,31 +2,40 @@
 
 Each object uses one node, and nothing is renewed in the background. After an unknown outcome, the library looks what
 happened. So a call here can send several requests, but it has one effect at most.
+
+The workloads test what the library promises, which is more than the service's leases do: a holder keeps what it has
+until it says goodbye or its belief has ended, even if the service ends its lease early. So a facet says that something
+has ended only when the library would let another agent have it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
 from kingslayer.clusters.systems.shared.elections import Won, changes_of_leader
-from kingslayer.errors import Definite, Indefinite
+from kingslayer.errors import Definite, Indefinite, UsageError
 from kingslayer.facets import Claim, ElectionEvent, Facet, Grant, Leadership, Task, TaskStatus
 from kingslayer.protocols import Node
-from kingslayer.team import belief
+from kingslayer.team import cards
+from kingslayer.team.board import Board
 from kingslayer.team.calls import Calls, UnreachableError
+from kingslayer.team.card_index import CardIndex, NoTaskError, Ticket
+from kingslayer.team.claiming import Claimer, NotFreeError
+from kingslayer.team.claims import ClaimedTask, ClaimKeys
+from kingslayer.team.elections import Elections
 from kingslayer.team.holds import FileHolds
 from kingslayer.team.keeping import LeasedKey
-from kingslayer.team.leading import Elections
 from kingslayer.team.records import Records
-from kingslayer.team.sure_tasks import SureTasks
+from kingslayer.team.store import Store
 
 POLL_S: Final = 0.05
 SUFFIX: Final = "=team"
+PROJECT: Final = "workload"
 
 FacetFactory = Callable[[Any, Mapping[str, Any]], Facet]
 
@@ -45,8 +54,8 @@ class _TeamFacet:
 
     async def open(self) -> None:
         """Connect. The library connects when it needs to, so this asks for something."""
-        for name, calls in self._calls.items():
-            await calls.once("status" if name == "tasks" else "read", "team/nothing")
+        for name in ("register", "leases"):
+            await self._calls[name].once("read", "team/nothing")
 
     async def close(self) -> None:
         """Disconnect."""
@@ -59,8 +68,7 @@ class TeamLock(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._leases = self._calls["leases"]
-        self._holds = FileHolds(secrets.token_hex(4), self._leases, Records(self._calls["register"]), belief.now_s)
+        self._holds = FileHolds(secrets.token_hex(4), self._calls["leases"], Records(self._calls["register"]), _now_s)
         self._keys: dict[Any, LeasedKey] = {}
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
@@ -78,20 +86,22 @@ class TeamLock(_TeamFacet):
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Renew the lease."""
-        return await self._keys[grant.id].renew()
+        return await _renewed(self._keys[grant.id])
 
     async def release(self, grant: Grant) -> bool:
-        """End the lease."""
-        return await self._keys[grant.id].end()
+        """Say goodbye."""
+        key = self._keys[grant.id]
+        return await _ended(key, self._holds.release(key))
 
     async def is_held(self, grant: Grant) -> bool:
-        """Ask whether the key of the hold exists."""
-        return await self._leases.once("read", grant.id) is not None
+        """Ask whether the hold keeps others out."""
+        with _honest():
+            return grant.id in await self._holds.standing()
 
     async def _take(self, file: str, ttl_s: float) -> Grant | None:
         with _honest():
-            key = await self._holds.take(file, ttl_s)
-        if key is None:
+            key = await self._holds.take([file], ttl_s)
+        if not isinstance(key, LeasedKey):
             return None
         self._keys[key.name] = key
         return Grant(file, key.name, ttl_s=key.ttl_s)
@@ -102,7 +112,7 @@ class TeamElection(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._elections = Elections(self._calls["leases"], Records(self._calls["register"]), belief.now_s)
+        self._elections = Elections(self._calls["leases"], Records(self._calls["register"]), _now_s)
         self._won: Won[LeasedKey] = Won()
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
@@ -110,23 +120,27 @@ class TeamElection(_TeamFacet):
         while True:
             with _honest():
                 state = await self._elections.look(election)
-                if state.agent is None and (won := await self._elections.take(election, candidate, ttl_s, state.epoch)):
+                is_free = await self._elections.is_free(state)
+                if is_free and (won := await self._elections.take(election, candidate, ttl_s, state.epoch)):
                     state, self._won[election, won[0].epoch] = won
                     return Leadership(candidate, state.epoch)
             await asyncio.sleep(POLL_S)
 
     async def renew(self, election: str, leadership: Leadership) -> bool:
         """Renew the lease."""
-        return await self._won[election, leadership.term].renew()
+        return await _renewed(self._won[election, leadership.term])
 
     async def resign(self, election: str, leadership: Leadership) -> bool:
-        """End the lease."""
-        return await self._won[election, leadership.term].end()
+        """Say goodbye."""
+        key = self._won[election, leadership.term]
+        return await _ended(key, self._elections.resign(election, key))
 
     async def leader(self, election: str) -> Leadership | None:
-        """Return who leads."""
+        """Return who may believe that it leads."""
         with _honest():
             state = await self._elections.look(election)
+            if state.agent is None and not await self._elections.is_free(state):
+                state = await self._elections.stored(election)
         return None if state.agent is None else Leadership(state.agent, state.epoch)
 
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
@@ -136,56 +150,116 @@ class TeamElection(_TeamFacet):
 
 
 class TeamTasks(_TeamFacet):
-    """Tasks. The library knows whether a task was added, and whether a result counts. It lets claims be unknown."""
+    """Tasks are cards. Each claim has a key that nobody renews, as if its agent had fallen silent at once."""
 
-    needs = ("tasks",)
+    needs = ("register", "leases", "keyspace")
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._tasks = self._calls["tasks"]
-        self._sure = SureTasks(self._tasks)
+        store = Store(self._calls["keyspace"], PROJECT)
+        self._cards = CardIndex(store, _now_s)
+        self._keys = ClaimKeys(self._calls["leases"], store, _now_s, is_renewing=False)
+        self._board = Board("", self._cards, Records(self._calls["register"], PROJECT))
 
     async def submit(self, task: Task) -> None:
-        """Add a task."""
+        """Add a task. The payload tells this request from another one with the same id."""
+        card = cards.Card(
+            task.id, 0, "ready", type=task.type, needs=tuple(task.capabilities), priority=task.priority,
+            lease_s=task.timeout_s, deadline_s=None if task.deadline_s is None else _now_s() + task.deadline_s,
+            tries=task.retries_max + 1, pause_s=0, preferred=tuple(task.preferred), excluded=tuple(task.excluded),
+            affinity=task.affinity or "",
+        )  # fmt: skip
         with _honest():
-            await self._sure.submit(task)
+            await self._board.add(card, [task.payload, secrets.token_hex(8)])
 
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
         """Claim a task."""
-        return await self._tasks.once("claim", worker, capabilities, task)  # type: ignore[no-any-return]
+
+        async def abilities(_: object) -> Sequence[str]:
+            return capabilities
+
+        claimer = Claimer(worker, self._cards, self._keys)
+        with _honest():
+            found = await (claimer.next(abilities) if task is None else claimer.named(task, abilities))
+        if not isinstance(found, ClaimedTask):
+            raise Definite("no task to claim", observed=None)
+        return Claim(found.id, worker, found.epoch)
 
     async def complete(self, claim: Claim, result: Any) -> None:
         """Report the result."""
-        with _honest():
-            while (status := await self._sure.end(claim, result)) is not None:
-                if status.state != "claimed" or status.epoch != claim.epoch:
-                    raise Definite("the claim has ended")
+        event = cards.Event("completed", claim.worker, _now_s())
+        await self._change(claim, lambda card: card.ended(event), {f"task/{claim.task}/result": result})
 
     async def fail(self, claim: Claim, error: str) -> None:
-        """Give the task back."""
-        await self._tasks.once("fail", claim, error)
+        """Report a failure."""
+        await self._change(claim, lambda card: card.ended(cards.Event("failed", claim.worker, _now_s(), error)))
 
     async def status(self, task: str) -> TaskStatus | None:
         """Return the status."""
         with _honest():
-            return await self._sure.status(task)
+            try:
+                card, _, result, _ = await self._cards.whole(task)
+            except NoTaskError:
+                return None
+        state: Any = "submitted" if card.state == "ready" else card.state
+        return TaskStatus(state, card.epoch, card.claim.agent if card.claim else None, result)
 
     async def offer(self, claim: Claim, worker: str) -> Claim:
         """Hand a task over."""
-        return await self._tasks.once("offer", claim, worker)  # type: ignore[no-any-return]
+        return await self._pass(claim, worker, None)
 
     async def steal(self, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
         """Take a task over."""
-        return await self._tasks.once("steal", claim, worker, capabilities)  # type: ignore[no-any-return]
+        return await self._pass(claim, worker, capabilities)
+
+    async def _pass(self, claim: Claim, worker: str, capabilities: Sequence[str] | None) -> Claim:
+        with _honest():
+            card = await self._cards.card(claim.task)
+            if refusal := Ticket.of(card).refusal(worker, card.needs if capabilities is None else capabilities):
+                raise Definite(refusal)
+            key = ClaimKeys.name_of(await self._keys.new(card.lease_s))
+        await self._change(claim, lambda card: card.claimed(cards.Claim(worker, key, _now_s(), key)))
+        return Claim(claim.task, worker, claim.epoch + 1)
+
+    async def _change(
+        self, claim: Claim, change: Callable[[cards.Card], cards.Card], more: Mapping[str, Any] = {}
+    ) -> cards.Card:
+        def changed(card: cards.Card) -> cards.Card:
+            if card.state != "claimed" or card.epoch != claim.epoch:
+                raise cards.LostError("the claim has ended")
+            return change(card)
+
+        with _honest():
+            return await self._cards.change(claim.task, changed, more)
+
+
+async def _renewed(key: LeasedKey) -> bool:
+    if await key.renew():
+        return True
+    raise Definite("its key is gone")  # others still wait, so the service has not said that it has ended
+
+
+async def _ended(key: LeasedKey, goodbye: Awaitable[bool]) -> bool:
+    was_held = key.is_held()
+    if not (await goodbye and was_held):
+        raise Indefinite("it may have ended before")
+    return True
+
+
+def _now_s() -> float:
+    """Return the clock that the clients share. In a simulation it is the simulated one."""
+    return asyncio.get_running_loop().time()
 
 
 @contextmanager
 def _honest() -> Iterator[None]:
-    """Let a service that does not answer be an unknown outcome."""
+    """Let a service that does not answer be an unknown outcome, and a refusal of the library a failure."""
     try:
         yield
     except UnreachableError as error:
         raise Indefinite(error.message) from None
+    except (NotFreeError, UsageError, cards.LostError) as error:
+        raise Definite(str(error).partition("\n")[0]) from None
 
 
 KINDS: Final[Mapping[str, type[_TeamFacet]]] = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import signal
 import textwrap
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.clusters.agent.processes import thread_states
 from tests.contract.local_node import LocalNode
 from tests.contract.shell import PATIENCE_S, Shell, reached
 from tests.source import ROOT
@@ -257,3 +259,109 @@ def test_the_commands_of_the_page_work(shell: Shell) -> None:
     ]  # fmt: skip
     assert shell.type(look, "look").wait(PATIENCE_S) == 0
     assert "tasks       5 completed\n" in shell.read("look")
+
+
+def test_results_go_from_task_to_task(team: Shell) -> None:
+    """A list becomes tasks, no text becomes an option, 75 uses no try, and a later task reads a result."""
+    (team.folder / "plan.md").write_bytes(b"\xef\xbb\xbf- [x] old\r\n- --version\r\n")
+    assert team.run("add", "--each", "--file", "plan.md", "--tries", "1", "--pause", "0.1").out == "T-1\n"
+    team.run("add", "--id", "next", "--after", "T-1", "--", "- a\n- b")
+    script = """test -e again || { touch again; exit 75; }
+        test -z "$KINGSLAYER_TASK_AFTER" || kingslayer team show --result $KINGSLAYER_TASK_AFTER; echo "[$1]" """
+    assert team.run("work", "--", "sh", "-c", script, "sh", "{task}").code == 0
+    assert team.run("show", "next").out.endswith("Result:\n[ --version]\n[ - a\n- b]\n")
+
+
+def test_a_running_agent_claims_and_ends_tasks(team: Shell) -> None:
+    """Its claim outlasts the command, and only its own name can end it."""
+    team.run("add", "x")
+    assert team.run("claim").out == "T-1\nx\n"
+    assert team.run("done", "T-1", "--as", "bob").code == 1
+    assert team.run("done", "T-1", "42").out == "T-1 is completed\n"
+
+
+@pytest.mark.parametrize("victims", ["both", pytest.param("supervisor", marks=pytest.mark.long)])
+def test_children_do_not_outlive_their_supervisor(team: Shell, victims: str) -> None:
+    """After kill -9, those in a session of their own and those without the environment end, too."""
+    children = "setsid sh -c 'echo $$ >> pids; exec sleep 100' & env -i /bin/sh -c 'echo $$ >> pids; exec sleep 100'"
+    agent = team.start("lead", "boss", "--", "sh", "-c", f"echo $PPID > supervisor; {children}; true")
+    reached(lambda: team.read("pids").count("\n") == 2)
+    if victims == "both":
+        agent.send_signal(signal.SIGSTOP)
+    os.kill(int(team.read("supervisor")), signal.SIGKILL)
+    if victims == "both":
+        agent.kill()
+    reached(lambda: all(set(thread_states(int(pid))) <= {"Z"} for pid in team.read("pids").split()))
+
+
+@pytest.mark.long
+def test_each_repository_finds_its_own_team(shell: Shell) -> None:
+    """A later service takes no tasks from an earlier one, `init` separates two teams, and a folder is served once."""
+
+    def run(place: str, line: str) -> str:
+        (shell.folder / "said").unlink(missing_ok=True)
+        assert shell.type(f"cd {place}\n{line}\n", "said").wait(PATIENCE_S) == 0, shell.read("said")
+        return shell.read("said")
+
+    ip = LocalNode(shell.folder, 128).ip
+    for name, port in ("a", 7410), ("b", 7420):
+        run(".", f"git init -q {name}")
+        shell.type(
+            f"cd {name}\n\nexec kingslayer team serve --address {ip} --port {port} --data ../{name}.d", f"{name}.log"
+        )
+        reached(partial(says, shell, f"{name}.log", "Ctrl-C ends it"))
+    assert "runs already" in shell.run("serve", "--data", "a.d", "--port", "7430").err
+    run(".", "git init -q c")
+    run("c", "kingslayer team init")
+    assert [run(place, f"kingslayer team add {place}") for place in "abc"] == ["T-1\n"] * 3
+    assert [*shell.tasks()] == ["b"]
+    assert shell.run("show", "T-1", "--on", "a.d", "--json").out.startswith('{"id":"T-1","payload":"a"')
+    run("c", "kingslayer team --on ../a.d guard")
+    hold = (
+        "kingslayer team hold src -- kingslayer team hold docs x -- git -c user.name=x -c user.email=x@x commit -qm x"
+    )
+    run("c", f"touch src docs; git add .; {hold}")
+    (shell.folder / "gitconfig").write_text(f"[core]\nhooksPath = {shell.folder}/hooks\n")
+    shell.environment["GIT_CONFIG_GLOBAL"] = str(shell.folder / "gitconfig")
+    assert "other repositories use the same hooks" in run("a", "! kingslayer team guard && true")
+
+
+@pytest.mark.long
+def test_a_restored_folder_repeats_no_epoch(team: Shell) -> None:
+    """A restart keeps counting, and a copy of the folder goes on above all epochs that it lacks."""
+    lead, data = ("lead", "boss", "--", "sh", "-c", "echo $KINGSLAYER_EPOCH"), team.folder / "kingslayer/team"
+    team.close()
+    shutil.copytree(data, team.folder / "copy")
+    team.serve()
+    assert team.run(*lead).out == "1\n"
+    assert "agent" not in json.loads((data / "leaders/boss.json").read_text())
+    team.close()
+    shutil.rmtree(data)
+    (team.folder / "copy").rename(data)
+    team.serve()
+    assert int(team.run(*lead).out) > 1
+
+
+@pytest.mark.long
+def test_nodes_that_are_lost_for_good(team: Shell) -> None:
+    """The status names a node that is down and a missing majority; the last node goes on alone, with all tasks."""
+    (line,) = re.findall(r"serve (--join \S+)", team.read("serve"))
+    team.run("add", "x")
+    nodes = [team.serve("--port", port, "--data", port, *line.split()) for port in ("7410", "7420")]
+    reached(lambda: team.run("health").out.startswith("3 of 3 nodes up\n"))
+    nodes[1].kill()
+    reached(lambda: "2 of 3 nodes up; node 3 (" in team.run().out)
+    assert "would be no majority" in team.run("remove-node", "2").err
+    assert team.run("remove-node", "3").code == 0
+    team.close()
+    node = team.start("serve", "--data", "7410", output="without")
+    reached(lambda: "there is no majority" in team.read("without"))
+    assert "1 of 2 nodes up" in team.run("tasks").err
+    node.terminate()
+    node.wait(PATIENCE_S)
+    team.serve("--data", "7410", "--alone")
+    assert team.run("export", "backup").code == 0
+    assert team.run("import", "backup", "--project", "copy").out == "Imported 1 task\n"
+    team.close()
+    team.serve("--data", "7410")
+    assert [*team.tasks()] == ["x"]

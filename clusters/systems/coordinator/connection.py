@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from kingslayer.clusters.systems.shared.http import OPEN_TIMEOUT_S, HttpConnection
+from kingslayer.clusters.systems.shared.http import OPEN_TIMEOUT_S, REPLY_BYTES_MAX, HttpConnection
 from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, UNKNOWN
 from kingslayer.errors import Definite, Indefinite
 
@@ -46,9 +46,11 @@ class Connection:
     Args:
         address: "ip:port" of the node's port for clients.
         secret: of the cluster.
+        bytes_max: of a reply.
     """
 
-    def __init__(self, address: str, secret: str = SECRET) -> None:
+    def __init__(self, address: str, secret: str = SECRET, bytes_max: int = REPLY_BYTES_MAX) -> None:
+        self._bytes_max = bytes_max
         self._headers = authorization(secret)
         self._http = HttpConnection(address, headers=self._headers)
         self._address = address
@@ -107,7 +109,7 @@ class Connection:
 
     async def _request(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
         """Send a request, once, and return the status and the body of its answer."""
-        reply = await self._http.request(method, path, body)
+        reply = await self._http.request(method, path, body, self._bytes_max)
         return reply.status, reply.body
 
     async def changes(self, **fields: Any) -> AsyncIterator[Any]:

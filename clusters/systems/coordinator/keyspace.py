@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.clusters.systems.coordinator.connection import NodeClient
+from kingslayer.clusters.systems.coordinator.connection import NodeClient, RefusedError
 from kingslayer.errors import Definite, Indefinite
 from kingslayer.facets import Committed, Compare, Delete, Entry, Part, Put, Range
 
@@ -27,6 +27,18 @@ class CoordinatorKeyspace(NodeClient):
             replace(part, entries=_entries(next(seen))) if isinstance(part, Range | Delete) else part for part in parts
         ]
         return Committed(found["revision"], answers)
+
+    async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
+        """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit."""
+        parts = [["range", PREFIX + first, PREFIX + end, limit] for first, end, limit in spans]
+        try:
+            found = await self._connection.change("POST", "/ranges", parts=parts)
+        except RefusedError as error:
+            if "there is no such request" not in error.error:
+                raise
+            # A node of release 0.1 reads whole ranges, through its log.
+            found = await self._connection.change("POST", "/commits", parts=[part[:3] for part in parts])
+        return [_entries(seen[:limit]) for seen, (_, _, limit) in zip(found["seen"], spans, strict=True)]
 
     async def _asked(self, part: Part) -> list[Any]:
         if isinstance(part, Compare):

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final
+from functools import partial
+from typing import Final, Self
 
 import grpc.aio
 
+from kingslayer.clusters.systems.etcd.access import Access
 from kingslayer.clusters.systems.etcd.outcomes import is_definite
+from kingslayer.clusters.systems.etcd.wire.protobuf import field, last_bytes
 from kingslayer.errors import Definite, Indefinite, OpError
 
 OPEN_TIMEOUT_S: Final = 0.5
+TLS_TIMEOUT_S: Final = 2.0
+AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
+_VERSION: Final = "/etcdserverpb.Maintenance/Status"
+_STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old")
 
 CHANNEL_OPTIONS: Final = (
     # By default grpc resends calls "transparently". A request that arrives twice would falsify the history.
@@ -26,6 +33,8 @@ CHANNEL_OPTIONS: Final = (
     ("grpc.min_reconnect_backoff_ms", 1000),
     # An http_proxy in the environment is not meant for the nodes.
     ("grpc.enable_http_proxy", 0),
+    # By default a reply has at most 4 MiB, which a page of large values exceeds.
+    ("grpc.max_receive_message_length", -1),
 )
 
 Method = Callable[[bytes], Awaitable[bytes]]
@@ -44,19 +53,42 @@ class Connection:
         self._address = address
         self._channel: grpc.aio.Channel | None = None
         self._methods: dict[str, Method] = {}
+        self._access, self._host = Access(), ""
+
+    def secured(self, access: Access, host: str = "") -> Self:
+        """Use credentials, and return this client. `host` is the name in the server's certificate, if not its IP."""
+        self._access, self._host = access, host
+        return self
 
     async def open(self) -> None:
         """Connect.
 
         Raises:
-            ConnectionError: no connection within OPEN_TIMEOUT_S.
+            ConnectionError: no connection within OPEN_TIMEOUT_S, or the TLS handshake failed.
         """
-        self._channel = grpc.aio.insecure_channel(f"ipv4:{self._address}", options=CHANNEL_OPTIONS)
         self._methods = {}
+        if self._access.is_tls:
+            await self._open_tls()
+            return
+        self._channel = grpc.aio.insecure_channel(f"ipv4:{self._address}", options=CHANNEL_OPTIONS)
         try:
             await asyncio.wait_for(self._channel.channel_ready(), OPEN_TIMEOUT_S)
         except TimeoutError:
             raise ConnectionError(f"{self._address}: no connection within {OPEN_TIMEOUT_S:g} s") from None
+
+    async def _open_tls(self) -> None:
+        access = self._access
+        name = [("grpc.ssl_target_name_override", self._host)] if self._host else []
+        credentials = grpc.ssl_channel_credentials(access.ca, access.key, access.cert)
+        self._channel = grpc.aio.secure_channel(f"ipv4:{self._address}", credentials, [*CHANNEL_OPTIONS, *name])
+        try:  # only a call tells why a handshake fails
+            await self._channel.unary_unary(_VERSION)(b"", timeout=TLS_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            details = (error.details() or "").rpartition(f"{self._address}: ")[2]
+            if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED or "Failed to connect to remote host" in details:
+                raise ConnectionError(f"{self._address}: {details}") from None
+            if error.code() is grpc.StatusCode.UNAVAILABLE:
+                raise ConnectionError(f"{self._address}: the TLS handshake failed: {details}") from None
 
     async def close(self) -> None:
         """Disconnect, and cancel the requests under way."""
@@ -73,8 +105,37 @@ class Connection:
     def method(self, path: str) -> Method:
         """Return a method that sends one request and returns its reply; it raises grpc's own errors."""
         if path not in self._methods:
-            self._methods[path] = self.channel.unary_unary(path)
+            call = self.channel.unary_unary(path)
+            self._methods[path] = partial(self._with_token, call) if self._access.user else call
         return self._methods[path]
+
+    async def metadata(self) -> list[tuple[str, str]] | None:
+        """Return what a call sends along to name its user. Log in first if there is no token.
+
+        Raises:
+            Definite: etcd refuses the password, or does not answer.
+        """
+        access = self._access
+        if access.user and not access.token:
+            request = field(1, access.user.encode()) + field(2, access.password.encode())
+            try:
+                access.token = last_bytes(await self.channel.unary_unary(AUTHENTICATE)(request), 2).decode()
+            except grpc.aio.AioRpcError as error:
+                if "authentication is not enabled" not in (error.details() or ""):
+                    raise Definite(describe(error)) from None
+        return [("token", access.token)] if access.token else None
+
+    async def _with_token(self, call: Callable[..., Awaitable[bytes]], request: bytes) -> bytes:
+        try:
+            return await call(request, metadata=await self.metadata())
+        except grpc.aio.AioRpcError as error:
+            self._forget_stale_token(error)
+            raise
+
+    def _forget_stale_token(self, error: grpc.aio.AioRpcError) -> None:
+        """Let the next call log in again. The call that failed is not sent again."""
+        if any(words in (error.details() or "") for words in _STALE_TOKEN):
+            self._access.token = ""
 
     async def look(self, path: str, request: bytes) -> bytes:
         """Send a request that has no effect.
@@ -106,10 +167,11 @@ class Connection:
             Definite: it certainly had no effect, and never will have one.
             Indefinite: any other error.
         """
-        call = self.channel.stream_stream(path)(_only(request))
+        call = self.channel.stream_stream(path)(_only(request), metadata=await self.metadata())
         try:
             reply = await call.read()
         except grpc.aio.AioRpcError as error:
+            self._forget_stale_token(error)
             raise outcome(error) from None
         finally:
             call.cancel()

@@ -31,6 +31,14 @@ class EtcdKeyspace(LeasedConnection):
         answers = [replace(part, entries=next(seen)) if isinstance(part, Range | Delete) else part for part in parts]
         return Committed(reply.revision, answers)
 
+    async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
+        """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit.
+
+        A value that is no JSON comes as text.
+        """
+        request = kv.txn_request([], [kv.get_range(_name(first), _name(end), limit) for first, end, limit in spans])
+        return [[_lenient(each) for each in found] for found in kv.txn_reply(await self.look(kv.TXN, request)).seen]
+
     async def _wire(self, part: Put | Range | Delete) -> bytes:
         if isinstance(part, Put):
             lease = 0 if part.ttl_s is None else (await self.lease(part.ttl_s))[0]
@@ -40,6 +48,14 @@ class EtcdKeyspace(LeasedConnection):
 
 def _name(key: str) -> bytes:
     return f"{PREFIX}{key}".encode()
+
+
+def _lenient(found: kv.KeyValue) -> Entry:
+    try:
+        value = msgspec.json.decode(found.value)
+    except (ValueError, RecursionError):
+        value = found.value.decode(errors="replace")
+    return Entry(found.key.decode(errors="replace").removeprefix(PREFIX), value, found.mod_revision)
 
 
 def _entries(found: Sequence[kv.KeyValue]) -> list[Entry]:

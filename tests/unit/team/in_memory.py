@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, NamedTuple
 
 from kingslayer.errors import Definite
 from kingslayer.team.engines import Facets, facets_at
@@ -22,9 +22,27 @@ def play(scene: Callable[[Facets], Coroutine[Any, Any, None]]) -> None:
     virtual_time.run(whole())
 
 
-def agent(facets: Facets) -> Team:
+def agent(facets: Facets, **options: Any) -> Team:
     """Return one more agent."""
-    return Team(facets, now_s=asyncio.get_running_loop().time)
+    return Team(facets, now_s=asyncio.get_running_loop().time, **options)
+
+
+def linked(facets: Facets, **options: Any) -> tuple[Team, Network]:
+    """Return an agent whose machine can be cut off, and its network."""
+    network = Network([Link(make()) for (make,) in facets.values()])
+    through = {name: [lambda link=link: link] for name, link in zip(facets, network.links, strict=True)}
+    return agent(through, **options), network
+
+
+class Network(NamedTuple):
+    """All links of one agent."""
+
+    links: list[Link]
+
+    def cut(self, is_cut: bool = True) -> None:
+        """Cut them, or mend them."""
+        for link in self.links:
+            link.is_cut = is_cut
 
 
 class Link:

@@ -7,7 +7,7 @@ apache/superset 43462 (cleans up unfenced), gastownhall/beads 4657 (claims in tw
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -16,23 +16,26 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
-from kingslayer.errors import Definite, HarnessError
-from kingslayer.facets import Claim
+from kingslayer.errors import HarnessError
 from kingslayer.team import leading
 from kingslayer.team.belief import Belief
 from kingslayer.team.board import Board
+from kingslayer.team.calls import Calls
 from kingslayer.team.cards import LEASE_S
+from kingslayer.team.claiming import Claimer
 from kingslayer.team.cleaning import clean_up
 from kingslayer.team.engines import Facets
 from kingslayer.team.keeping import LeasedKey
+from kingslayer.team.leading import Candidate
 from kingslayer.team.roster import Roster
 from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 
 BROKEN = "two agents do the same work"
-ROUNDS = 30
-DELAYS = Random(1)
+ATTEND = Candidate._attend
+ROUNDS = 15
 SEED = 3
 """With this seed, so many rounds are enough to find each bug."""
 Scene = Callable[[Facets], Coroutine[Any, Any, None]]
@@ -84,7 +87,8 @@ async def share_tasks(facets: Facets) -> None:
                 link.is_cut = True
                 await asyncio.sleep(3 * LEASE_S)
 
-    teams = [agent({**facets, "leases": [lambda: link]}), *(agent(facets) for _ in range(4))]
+    teams = [agent(facets) for _ in range(5)]
+    teams[0]._roster._leases = Calls([lambda: link], "")
     for number in range(30):
         await teams[0].add(number)
     async with teams[-1].lead("x"), asyncio.TaskGroup() as group:
@@ -103,10 +107,10 @@ def hearsay(belief: Belief, _: float) -> bool:
     return belief.until_s > -inf
 
 
-def free_first(key: LeasedKey, reason: HarnessError) -> None:
-    """Free the lease, and let the work stop after that."""
-    key._freeing = asyncio.create_task(key.remove())  # type: ignore[attr-defined]
-    key._reason = reason
+async def free_first(candidate: Candidate, epoch: int, key: LeasedKey, load_max: float) -> None:
+    """Say goodbye as soon as the work is told to stop, and not when it has."""
+    await ATTEND(candidate, epoch, key, load_max)
+    await candidate._elections.resign("x", key)
 
 
 async def clean_up_unfenced(roster: Roster, board: Board) -> AsyncIterator[str]:
@@ -114,25 +118,20 @@ async def clean_up_unfenced(roster: Roster, board: Board) -> AsyncIterator[str]:
     _, gone = await roster.look()
     for task in await board.all():
         if task.state == "claimed" and task.agent in gone:
-            await board._tasks.once("fail", await board._take(await board._find(task.id)), "")
+            await board._cards.change(task.id, lambda card: replace(card, state="ready"))
     async for text in clean_up(roster, board):
         yield text
 
 
-async def claim_in_two_steps(board: Board, _: Sequence[str]) -> Claim | None:
-    """Look for a free task, and then take it."""
-    free = [task.id for task in await board.all() if task.state == "ready"]
-    await asyncio.sleep(DELAYS.random() / 10)
-    with suppress(Definite):
-        return await board._take(await board._find(free[0])) if free else None
-    return None
+def claim_in_two_steps(*_: Any) -> None:
+    """Take a task that was free at the last look."""
 
 
 BUGS: dict[str, tuple[Scene, Any]] = {
     "leads by hearsay": (lead_in_turn, patch.object(Belief, "holds", hearsay)),
-    "frees before it ends": (lead_in_turn, patch.object(LeasedKey, "stop", free_first)),
+    "frees before it ends": (lead_in_turn, patch.object(Candidate, "_attend", free_first)),
     "cleans up unfenced": (share_tasks, patch.object(leading, "clean_up", clean_up_unfenced)),
-    "claims in two steps": (share_tasks, patch.object(Board, "_next", claim_in_two_steps)),
+    "claims in two steps": (share_tasks, patch.object(Claimer, "_require_free", claim_in_two_steps)),
 }
 
 

@@ -14,7 +14,7 @@ from kingslayer.team.leader_state import best
 from kingslayer.team.leading import Leading, SteppedDownError
 from kingslayer.team.roster import Agent
 from kingslayer.team.team import Team
-from tests.unit.team.in_memory import Link, agent, play
+from tests.unit.team.in_memory import Link, agent, linked, play
 
 
 def test_agents_lead_one_after_the_other() -> None:
@@ -193,14 +193,13 @@ def test_the_leader_tells_whose_tasks_are_free_again() -> None:
     """An agent that dies is noticed, and the history of its task says so, too."""
 
     async def scene(facets: Facets) -> None:
-        leases, tasks = Link(facets["leases"][0]()), Link(facets["tasks"][0]())
-        dying = agent({**facets, "leases": [lambda: leases], "tasks": [lambda: tasks]})
+        dying, network = linked(facets)
         leader, other = agent(facets), agent(facets)
         await leader.add("x")
         async with leader.lead("x"):
             async for _ in dying.work():
                 await asyncio.sleep(1)
-                leases.is_cut = tasks.is_cut = True
+                network.cut()
                 await asyncio.sleep(2 * LEASE_S)
                 events = (await leader.leader("x")).events
                 assert [event.text for event in events][1:] == [f"{dying.me} is gone, and left T-1"]
@@ -211,7 +210,7 @@ def test_the_leader_tells_whose_tasks_are_free_again() -> None:
                 assert history == [
                     ("claimed", dying.me), ("silent", dying.me), ("claimed", other.me), ("completed", other.me),
                 ]  # fmt: skip
-                leases.is_cut = tasks.is_cut = False
+                network.cut(False)
                 break
         for team in (dying, leader, other):
             await team.close()

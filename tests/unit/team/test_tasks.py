@@ -15,7 +15,7 @@ from kingslayer.team.board import TaskInfo
 from kingslayer.team.cards import LEASE_S
 from kingslayer.team.engines import Facets
 from kingslayer.team.team import Team
-from tests.unit.team.in_memory import Link, agent, play
+from tests.unit.team.in_memory import agent, linked, play
 
 
 async def states(team: Team) -> list[str]:
@@ -77,17 +77,16 @@ def test_late_work_counts_unless_somebody_took_the_task(is_taken: bool) -> None:
     """An agent that was cut off for longer than its lease finishes its task all the same, but not that of another."""
 
     async def scene(facets: Facets) -> None:
-        link = Link(facets["tasks"][0]())
-        late, other = agent({**facets, "tasks": [lambda: link]}), agent(facets)
+        (late, network), other = linked(facets), agent(facets)
         await late.add("x")
         async for task in late.work():
-            link.is_cut = True
+            network.cut()
             await asyncio.sleep(LEASE_S + 1)
             if is_taken:
                 taking = other.work()
                 theirs = await anext(taking)
                 theirs.result = "theirs"
-            link.is_cut = False
+            network.cut(False)
             task.result = "late"
             assert await task.complete() is not is_taken
         if is_taken:
@@ -197,7 +196,7 @@ class Forgetful:
 
     def __getattr__(self, name: str) -> Any:
         async def call(*args: Any) -> Any:
-            if name in ("open", "close", "read", "status"):
+            if name in ("open", "close", "read", "status", "scan"):
                 return await getattr(self._facet, name)(*args)
             number = next(self._numbers)
             if number % 3 == 1:

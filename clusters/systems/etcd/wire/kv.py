@@ -146,9 +146,9 @@ def delete(key: bytes) -> bytes:
     return field(3, delete_request(key))
 
 
-def get_range(first: bytes, end: bytes) -> bytes:
-    """Operation: read all keys from `first` on and before `end`."""
-    return field(1, field(1, first) + field(2, end))
+def get_range(first: bytes, end: bytes, limit: int = 0) -> bytes:
+    """Operation: read the keys from `first` on and before `end`: all of them, or the first `limit`."""
+    return field(1, field(1, first) + field(2, end) + (field(3, limit) if limit else b""))
 
 
 def delete_range(first: bytes, end: bytes) -> bytes:

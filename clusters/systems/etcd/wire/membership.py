@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from kingslayer.clusters.systems.etcd.wire.protobuf import field, fields, last_integer, message
+from kingslayer.clusters.systems.etcd.wire.protobuf import field, fields, last_bytes, last_integer, message
 
 LIST: Final = "/etcdserverpb.Cluster/MemberList"
 ADD: Final = "/etcdserverpb.Cluster/MemberAdd"
@@ -18,6 +18,7 @@ class ClusterMember(NamedTuple):
     id: int
     name: str
     peers: tuple[str, ...]
+    clients: tuple[str, ...] = ()
 
 
 def list_request(*, linearizable: bool = True) -> bytes:
@@ -56,8 +57,13 @@ def status_leader(reply: bytes) -> int:
     return last_integer(reply, 4)
 
 
+def status_member(reply: bytes) -> int:
+    """Return the id of the member that sent a StatusResponse."""
+    return last_integer(last_bytes(reply, 1), 2)
+
+
 def _member(data: bytes) -> ClusterMember:
-    member, name, peers = 0, "", []
+    member, name, peers, clients = 0, "", [], []
     for number, value in fields(data):
         if number == 1 and isinstance(value, int):
             member = value
@@ -65,4 +71,6 @@ def _member(data: bytes) -> ClusterMember:
             name = message(value).decode()
         elif number == 3:
             peers.append(message(value).decode())
-    return ClusterMember(member, name, tuple(peers))
+        elif number == 4:
+            clients.append(message(value).decode())
+    return ClusterMember(member, name, tuple(peers), tuple(clients))

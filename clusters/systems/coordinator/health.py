@@ -1,0 +1,23 @@
+"""Which nodes of the coordinator answer, and which one leads. This needs no majority."""
+
+from __future__ import annotations
+
+from kingslayer.clusters.systems.coordinator.connection import NodeClient
+from kingslayer.facets import Member
+
+
+class CoordinatorHealth(NodeClient):
+    """What one node knows of the members. The name of each is its address for other nodes."""
+
+    async def health(self) -> tuple[list[Member], str | None]:
+        """Return the members, and the name of the one that this node takes for the leader."""
+        found, status = await self._connection.read("/health"), await self._connection.read("/status")
+        members = [
+            Member(each["id"], each["address"], each["healthy"], each["last_seen_s"], each["load"])
+            for each in found.get("newest", found["members"])
+        ]
+        return members, status["leader_address"]
+
+    async def remove(self, member: int) -> None:
+        """Remove a member, if there is one with this id."""
+        await self._connection.change("DELETE", f"/members/{member}")

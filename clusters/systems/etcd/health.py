@@ -1,0 +1,47 @@
+"""Which members of an etcd answer, and which one leads. This needs no majority."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import suppress
+from typing import Final
+from urllib.parse import urlsplit
+
+from kingslayer.clusters.systems.etcd.connection import Connection
+from kingslayer.clusters.systems.etcd.wire import membership as wire
+from kingslayer.errors import OpError
+from kingslayer.facets import Member
+
+ANSWER_S: Final = 1.5
+
+
+class EtcdHealth(Connection):
+    """Asks one node for the members, and each other member at the URL that it advertises to clients."""
+
+    async def health(self) -> tuple[list[Member], str | None]:
+        """Return the members, and the name of the one that this node takes for the leader."""
+        status = await self.look(wire.STATUS, b"")
+        members = wire.list_reply(await self.look(wire.LIST, wire.list_request(linearizable=False)))
+        up = await asyncio.gather(*(self._answers(member, wire.status_member(status)) for member in members))
+        found = [
+            Member(f"{member.id:x}", member.name or member.peers[0], is_up, 0.0 if is_up else None)
+            for member, is_up in zip(members, up, strict=True)
+        ]
+        return found, next((each.name for each in found if each.id == f"{wire.status_leader(status):x}"), None)
+
+    async def _answers(self, member: wire.ClusterMember, asked: int) -> bool:
+        if member.id == asked:
+            return True
+        for url in map(urlsplit, member.clients):
+            with suppress(OSError, OpError, ValueError):
+                async with asyncio.timeout(ANSWER_S):
+                    ip = await asyncio.to_thread(socket.gethostbyname, url.hostname or "")
+                    other = Connection(f"{ip}:{url.port}").secured(self._access, url.hostname or "")
+                    try:
+                        await other.open()
+                        if wire.status_member(await other.look(wire.STATUS, b"")) == member.id:
+                            return True
+                    finally:
+                        await other.close()
+        return False

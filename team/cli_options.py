@@ -1,0 +1,80 @@
+"""The options that the commands `kingslayer team …` share, and the way from them to the team."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+if TYPE_CHECKING:
+    from kingslayer.team.team import Team
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+_META: Final = "kingslayer.team."
+
+
+def _remember(context: click.Context, parameter: click.Parameter, text: str) -> None:
+    """Store an option where every command finds it, whether it stands before or after the command's name."""
+    if text:
+        context.meta[f"{_META}{parameter.name}"] = text
+
+
+def _shared(*names: str, metavar: str, text: str) -> Callable[[F], F]:
+    return click.option(*names, default="", metavar=metavar, expose_value=False, callback=_remember, help=text)
+
+
+def finds_team(command: F) -> F:
+    """Add --on and --project to a command."""
+    on = (
+        "The team's service, such as etcd://10.0.0.5:2379. By default the one in $KINGSLAYER_TEAM, the one of this "
+        "repository, or the one that runs on this machine."
+    )
+    project = "The team on that service. By default the one in $KINGSLAYER_PROJECT, or the one of this repository."
+    command = _shared("--project", metavar="NAME", text=project)(command)
+    return _shared("--on", metavar="ADDRESS", text=on)(command)
+
+
+def is_agent(command: F) -> F:
+    """Add --on, --project and --as to a command."""
+    text = "The name of this agent. By default the one in $KINGSLAYER_NAME."
+    return finds_team(_shared("--as", "name", metavar="NAME", text=text)(command))
+
+
+AS_JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+CAN = click.option(
+    "--can", multiple=True, metavar="NAME", help="What this agent can do. It can be given several times."
+)
+LEASE = click.option(
+    "--lease",
+    "lease_s",
+    default=15.0,
+    show_default=True,
+    metavar="SECONDS",
+    type=click.FloatRange(1),
+    help="An agent that is silent for so long counts as dead.",
+)
+COMMAND = click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND...")
+STOPS_AT_COMMAND: Final = {"allow_interspersed_args": False}
+"""The options after the command's name are the command's."""
+
+
+def given(option: str) -> str:
+    """Return what "on", "project" or "name" says on the command line; "" if it is not there."""
+    found: str = click.get_current_context().meta.get(_META + option, "")
+    return found
+
+
+def with_team(use: Callable[[Team], Coroutine[Any, Any, T]], *, is_recurring: bool = False) -> T:
+    """Do something with the team that the options name, and return the result.
+
+    Args:
+        use: what to do.
+        is_recurring: the agent comes back in later commands, so its name must not be random.
+    """
+    from kingslayer.team import actions, places
+
+    name = given("name") or (places.recurring_name() if is_recurring else "")
+    return actions.on_team(given("on"), use, given("project"), name)

@@ -1,0 +1,67 @@
+"""What people type: patterns of files, addresses, and lists of tasks."""
+
+from __future__ import annotations
+
+import itertools
+from fnmatch import fnmatchcase
+
+import pytest
+
+from kingslayer.errors import UsageError
+from kingslayer.team.addresses import parse, without_secret
+from kingslayer.team.patterns import conflict, covers
+from kingslayer.team.task_texts import items
+
+
+@pytest.mark.parametrize(
+    ("pattern", "path", "expected"),
+    [
+        ("src/{auth,db}/**", "src/auth/login.py", True),
+        ("src/{auth,db}/**", "src/ui/login.py", False),
+        ("{docs,src/{a,b{,c}}}", "src/bc/x", True),
+        ("part{08..10}.txt", "part09.txt", True),
+        ("src/[ab]*", "src/auth/login.py", True),
+        ("src/[!ab]*", "src/auth/login.py", False),
+        ("app/[id]/page.tsx", "app/[id]/page.tsx", True),
+        ("{{name}}/a", "{{name}}/a", True),
+        ("app/i", "app/[id]", False),
+        ("a.py", "*.py", False),
+    ],
+)
+def test_braces_and_brackets(pattern, path, expected):
+    """They mean what they mean in a shell, and also themselves; in the name of a file they mean nothing."""
+    assert covers(pattern, path) is expected
+
+
+def test_brackets_overlap_if_a_name_matches_both():
+    """The answer is the same as that of trying all names."""
+    patterns = ["a", "b*", "[ab]", "[b-c]a", "[!a]", "[!ab]*", "*[c]", "?[!c]"]
+    names = ["".join(name) for length in (1, 2) for name in itertools.product("abcd", repeat=length)]
+    for one, other in itertools.product(patterns, repeat=2):
+        if any(fnmatchcase(name, one) and fnmatchcase(name, other) for name in names):
+            assert conflict(one, other), (one, other)
+    assert not conflict("[ab]", "[c-d]")
+
+
+@pytest.mark.parametrize("pattern", ["{a,b}" * 12, "{1..999999999}", "{src,..}/a"])
+def test_braces_have_limits(pattern):
+    """Too many choices, and one outside the repository, are refused."""
+    with pytest.raises(UsageError):
+        conflict(pattern, "a")
+
+
+def test_an_address_keeps_its_password_to_itself():
+    """A password may have any signs, and no message shows it."""
+    address = "etcds://root:p@ss/w?rd@a:1,b:2?ca=/my%20ca.pem"
+    assert (parse(address).secret, parse(address).text) == ("root:p@ss/w?rd", address)
+    assert without_secret(address) == "etcds://a:1,b:2"
+    for wrong in ("etcd://root:hidden@a", "root:hidden@a:1", "etcd://root:hidden@a:1?ca=x", "etcds://a:1?cert=x"):
+        with pytest.raises(UsageError) as error:
+            parse(wrong)
+        assert "hidden" not in str(error.value)
+
+
+def test_the_items_of_a_markdown_list():
+    """Each outer item is a task, with its sublists; ticked items, prose, rules and code are none."""
+    text = "# Plan\nProse.\n\n- one\n  - a\n\n  more\n* [ ] two\nlazy\n- [x] done\n\n---\n```\n- code\n```\n1. three\n"
+    assert items(text) == ["one\n- a\n\nmore", "two\nlazy", "three"]
