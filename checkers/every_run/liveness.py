@@ -36,13 +36,12 @@ class Liveness:
 
     Cost: one pass over the operations.
 
-    Why it is sound: no fault is active any more, each node had just served, and the workload's bound is much longer
-    than any election, lease or reconnection. Every node was asked after the bound, so the leader was, too. Where
-    clients never left their node, as before version 0.2.0, that node must have done the operation earlier, unless no
-    node has. Tries that timed out sooner than PATIENCE_NS do not count, and neither do tries that began before a
-    machine's last stall was over. The verdict is unknown if no try succeeded, and the tries prove nothing because of
-    short timeouts, of a node that was not asked, of a time to live that the service never granted, or of a mistake in
-    the client's code.
+    Why it is sound: no fault is active any more, each node had just served, the operation has succeeded in this run,
+    and the workload's bound is much longer than any election, lease or reconnection. Every node was asked after the
+    bound, so the leader was, too. Where clients never left their node, as before version 0.2.0, that node must have
+    done the operation. Tries that timed out sooner than PATIENCE_NS do not count, and neither do tries that began
+    before a machine's last stall was over. The verdict is unknown if the failures prove nothing: because of short
+    timeouts, of a node that was not asked, of a time to live that was never granted, or of a mistake in the client.
 
     Args:
         fs: the operations' names.
@@ -100,7 +99,9 @@ class Liveness:
                 notes.append(_undecided(tried, "an operation of unknown outcome may have taken it"))
             elif _asks_too_much(history, tried):
                 unknown.append(_undecided(tried, "the service never granted this time to live (change ttl_s)"))
-            elif self._is_refused_by_cluster(history, begin, tried):
+            elif not (able := {each.invocation.node for each in history.operations((place[0],)) if each.answer}):
+                unknown.append(_undecided(tried, "it never succeeded before either"))
+            elif self._is_refused_by_cluster(begin, tried, able):
                 stuck.append(_stuck(begin, tried))
             else:
                 unknown.append(_undecided(tried, "not every node was asked, and perhaps only the leader serves"))
@@ -112,12 +113,11 @@ class Liveness:
         verdict = verdict_of(self.name, stuck, reasons=[*unknown, *notes][:1])
         return msgspec.structs.replace(verdict, status="unknown") if unknown and not stuck else verdict
 
-    def _is_refused_by_cluster(self, history: History, begin: Op, tried: list[Operation]) -> bool:
-        """Return whether the nodes that failed these tries speak for the cluster."""
+    def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
+        """Return whether the nodes that failed these tries speak for the cluster. `able` have done the operation."""
         first = tried[0]
         if len(asked := {each.invocation.node for each in tried}) == 1:
-            able = {each.invocation.node for each in history.operations((first.invocation.f,)) if each.answer}
-            return asked <= able or not able
+            return asked <= able
         late = {each.invocation.node for each in tried if each.begin_ns - first.begin_ns >= self._bound_ns}
         return len(late) >= int(begin.value.get("nodes", 1))
 

@@ -26,6 +26,8 @@ def tries(f: str, key: str, kind: str, *begins_s: float, lasting_s: float = 1.0)
 
 
 def check(*parts: Did | list[Did], exclusive: Collection[str] = ()) -> Verdict:
+    """Check a history in which the operation succeeded once at the beginning."""
+    parts += (tries("take", "first", "ok", 0),)
     return Liveness(("take",), 10.0, exclusive=exclusive).check(history(parts))
 
 
@@ -97,7 +99,7 @@ def test_exclusive_operations() -> None:
     refused = tries("take", "k", "fail", 14, 20, lasting_s=0.1)
     unknown = tries("take", "k", "info", 10)
     assert check(phase(9, 24), refused, unknown, exclusive=("take", "wait")).status == "valid"
-    assert Liveness(("take",), 10.0).check(history([phase(9, 24), refused, unknown])).status == "invalid"
+    assert check(phase(9, 24), refused, unknown).status == "invalid"
     waited = tries("wait", "k", "info", 12, lasting_s=0.05)
     many = tries("take", "k", "fail", 10, 15, 20)
     assert check(phase(9, 24), many, waited, exclusive=("take", "wait")).status == "valid"
@@ -128,3 +130,8 @@ def test_stuck_is_a_verdict_on_the_cluster(failed, served, status) -> None:
     last = phase(9, 24)._replace(value={"late": [], "nodes": 3})
     failures = [tries("take", "k", "fail", at)[0]._replace(node=node, process=at) for at, node in failed.items()]
     assert check(last, failures, tries("take", "k", "ok", 1)[0]._replace(node=served)).status == status
+
+
+def test_what_never_succeeded_is_not_stuck() -> None:
+    """A facet that refuses from the first second on is no evidence against the system."""
+    assert Liveness(("take",), 10.0).check(history([phase(9, 24), STUCK])).status == "unknown"

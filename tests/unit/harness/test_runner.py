@@ -172,6 +172,7 @@ def test_a_run_in_which_nothing_succeeds_is_an_error(
 ) -> None:
     """Nothing was seen to be wrong, because nothing was seen."""
     monkeypatch.setattr("kingslayer.harness.cluster.subject.FINAL_S", 0.2)
+    monkeypatch.setattr("kingslayer.workloads.register.STUCK_S", 0.2)
     result = run_one(config(time_limit_s=0.5), tmp_path, Broken(outcome))
     assert result.summary.verdict == "error"
     assert "operations succeeded" in str(result.summary.error)
