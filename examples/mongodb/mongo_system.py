@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from functools import cache
 
 from pymongo import AsyncMongoClient, WriteConcern
 from pymongo.errors import DuplicateKeyError, NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
@@ -24,7 +25,7 @@ SETTINGS = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 250, "catc
 def connect(ip):
     """Return a client that talks to this node alone, and sends nothing twice."""
     return AsyncMongoClient(
-        ip, PORT, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=2000
+        ip, PORT, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=500
     )
 
 
@@ -38,7 +39,8 @@ class Mongo:
 
     def __init__(self, version="", options=None):
         self.version = version or "8.3.7"
-        self.facets = {"register": lambda node, options: MongoRegister(node.ip, options)}
+        self._connect = cache(connect)  # a client is costly, and gives each request a connection of its pool
+        self.facets = {"register": lambda node, options: MongoRegister(self._connect(node.ip), options)}
 
     async def install(self):
         return [self._files]
@@ -71,8 +73,7 @@ class Mongo:
 
     async def _ask(self, node, *command):
         try:
-            async with connect(node.ip) as client:
-                return await client.admin.command(*command)
+            return await self._connect(node.ip).admin.command(*command)
         except PyMongoError as error:
             raise ConnectionError(str(error)) from error
 
@@ -93,22 +94,19 @@ class Mongo:
 class MongoRegister:
     """The facet: one document for each key."""
 
-    def __init__(self, ip, options):
-        self._ip, self._client = ip, None
-        self._concerns = {
-            "write_concern": WriteConcern(w=1 if options.get("writes") == "1" else "majority"),
-            "read_concern": ReadConcern(options.get("reads", "linearizable")),
-        }
+    def __init__(self, client, options):
+        self._client = client
+        self._registers = client.test.get_collection(
+            "registers",
+            write_concern=WriteConcern(w=1 if options.get("writes") == "1" else "majority"),
+            read_concern=ReadConcern(options.get("reads", "linearizable")),
+        )
 
     async def open(self):
-        self._client = connect(self._ip)
-        self._registers = self._client.test.get_collection("registers", **self._concerns)
-        with suppress(PyMongoError):  # pymongo connects lazily, which would use up the first operation's time
-            await self._client.admin.command("ping")
+        """The pool connects when a request needs it."""
 
     async def close(self):
-        if self._client is not None:
-            await self._client.close()
+        """The pool drops the connection of a request that was cancelled."""
 
     async def read(self, key):
         try:
