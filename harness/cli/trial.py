@@ -22,7 +22,8 @@ _INDENT = 9
 @click.command("try")
 @click.argument("system", required=False, shell_complete=complete)
 @options.of_run("backend", "options")
-def trial(system: str | None, **flags: Any) -> int:
+@click.option("--nodes", type=click.IntRange(1, 9), help="Nodes to start. Give 1 if a client talks to all of them.")
+def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     """Find mistakes in the code that tests a system.
 
     This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
@@ -35,7 +36,7 @@ def trial(system: str | None, **flags: Any) -> int:
     from kingslayer.harness.trial.run import NODES, try_system
 
     system = default_system() if system is None else system
-    config = configure(system, flags | {"nodes": node_count(system) or NODES, "seed": 0})
+    config = configure(system, flags | {"nodes": nodes or node_count(system) or NODES, "seed": 0})
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())

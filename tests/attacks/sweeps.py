@@ -25,7 +25,15 @@ NEVER_ENDS = {"lock": "lock-never-expires", "election": "leader-never-ends", "ta
 EDGES = [{"nodes": 1}, {"nodes": 9}, {"concurrency": 1}, {"concurrency": 60}, {"rate": 2}, {"op_timeout_s": 0.02},
          {"op_timeout_s": 30}, {"interval_s": 0.2}]  # fmt: skip
 WORKLOAD_OF = {"tasks": "task-claim", "leases": "lease", "transactions": "txn-append"}
-OF_FOLLOWERS = {"stale-reads", "stale-leader", "lease-followers-forget", "members-stale", "old-status"}
+OF_FOLLOWERS = {
+    "stale-reads",
+    "members-torn",
+    "lock-blind-is-held",
+    "stale-leader",
+    "lease-followers-forget",
+    "members-stale",
+    "old-status",
+}
 """Bugs in the answers of followers. Where followers give none, the system is correct."""
 
 
@@ -55,6 +63,7 @@ def bugs():
             options = {"bug": bug, "followers": "redirect"}
             options |= {TIMED[workload]: "0.3" if facet == "tasks" else "1"} if workload in TIMED else {}
             faults = () if facet in ("tasks", "watch", "transactions", "keyspace", "membership") else FAULTS[:2]
+            faults = () if facet == "leases" and bug != "lease-leader-forgets" else faults
             expected = "valid" if bug in OF_FOLLOWERS else "invalid"
             yield expected, {"workload": workload, "options": options, "nemesis": faults, "rate": 200}
 

@@ -24,11 +24,11 @@ def test_example(tmp_path: Path) -> None:
 
 @pytest.mark.netns
 @pytest.mark.parametrize(
-    ("system", "proofs"), [("kv_system:Kv", ["cas", "write"]), ("redlock", ["acquire", "try_acquire"])]
+    ("system", "proofs"), [("kv_system:Kv", ["cas", "write"]), ("redlock --nodes=1", ["acquire", "try_acquire"])]
 )
 def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None:
     """`kingslayer try` proves that the clients of the example and of a shipped system send nothing twice."""
-    command = [str(Path(sys.executable).with_name("kingslayer")), "try", system, "--backend=netns"]
+    command = [str(Path(sys.executable).with_name("kingslayer")), "try", *system.split(), "--backend=netns"]
     done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert sorted(re.findall(r"(\w+) sends each request once", done.stdout)) == proofs
