@@ -82,7 +82,7 @@ def periods(history: History, *operations: Operation) -> list[str]:
 
 def not_decided(key: Any, reason: str) -> str:
     """Write why an object could not be decided. A history without keys has a single object, whose key is None."""
-    return f"{'the history' if key is None else f'key {key!r}'} is undecided: {reason}"
+    return f"{'the history' if key is None else f'key {_ALONE.cut(repr(key))}'} is undecided: {reason}"
 
 
 def how_ended(code: int) -> str:

@@ -16,7 +16,7 @@ import msgspec
 import numpy as np
 from msgspec import UNSET
 
-from kingslayer import checkers
+from kingslayer import checkers, progress
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
 from kingslayer.checkers.transactions.levels import needs_real_time
@@ -29,12 +29,13 @@ from kingslayer.formats.reading import Imported
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.harness.subjects import criteria_of
+from kingslayer.harness.signals.deadline import limited
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.limits import SHOWN_CHARS_MAX, cut
 from kingslayer.op import GIVES, Op
 from kingslayer.protocols import Checker
 from kingslayer.quoting import command_line
-from kingslayer.text_files import STANDARD_INPUT
+from kingslayer.text_files import STANDARD_INPUT, name_of
 from kingslayer.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
@@ -86,6 +87,7 @@ def check(
         _known(model, **limits)  # report a wrong name before reading a long file
     folder = RunFolder(path) if path.is_dir() else None
     start = time.perf_counter()
+    progress.begin(f"reading {name_of(path)}")
     if folder and choices != detect.NO_CHOICES:
         raise UsageError(f"{path}: the options for files do not apply to a run", "remove them")
     choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
@@ -97,9 +99,11 @@ def check(
         raise HistoryError(f"{path}: no operation of a client in it", "the process of a client is an integer")
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
+    at_most = "" if time_limit_s is None else f", for at most {time_limit_s:g} s"
+    progress.begin(f"checking {len(source.history.columns):,} operations{at_most}; Ctrl-C stops it")
     summary = judge(
         source.history,
-        checkers_of(source, model, record, **limits),
+        limited(checkers_of(source, model, record, **limits), time_limit_s),
         of_run=folder is not None,
         stats=criteria.stats if criteria else None,
         remarks=criteria.remarks if criteria and not model else source.remarks,
@@ -108,6 +112,7 @@ def check(
         store=path if folder else None,
         warn=warn,
     )
+    progress.begin("")
     if (
         folder is None
         and summary.verdict == "valid"

@@ -41,6 +41,7 @@ _LOST = cython.declare(cython.int, 3)
 _TIME = cython.declare(cython.int, 4)
 _NARROW = cython.declare(cython.int, 6)
 _STOPPED = cython.declare(cython.int, 7)
+_WIDE = cython.declare(cython.int, 16)  # words of a mask above which one step takes longer than reading the clock
 _CLOCK_EVERY = cython.declare(cython.int, 64)
 _MEMORY = cython.declare(cython.int, 5)
 _COVER_STATES = cython.declare(cython.int, 4)  # for each one of the beam: the most that a cover may keep
@@ -221,7 +222,7 @@ class Forward(Moves):
                 slot = self.order[0]
                 self.row = self.ret[self.slot_op[slot]]
                 self.steps += 1
-                if self.steps % _CLOCK_EVERY == 0 and self.spent() == _TIME:
+                if (self.steps % _CLOCK_EVERY == 0 or self.words > _WIDE) and self.spent() == _TIME:
                     return _TIME
                 code = self.finish(slot)
                 if code != _VALID:

@@ -17,6 +17,7 @@ _VALID = cython.declare(cython.int, 1)
 _TIME = cython.declare(cython.int, 4)
 _MEMORY = cython.declare(cython.int, 5)
 _LANE_MAX = cython.declare(cython.ulonglong, 65535)
+_WIDE = cython.declare(cython.int, 16)  # words of a mask above which one step takes longer than reading the clock
 _CLOCK_EVERY = cython.declare(cython.int, 64)  # expansions and completions between two reads of the clock
 _JOIN_ABOVE = cython.declare(cython.int, 4)  # configurations of a cover at a completion, for each one of its beam
 _CROWD = cython.declare(cython.int, 8)  # open operations above which a narrow beam also tries fewer sequences
@@ -108,7 +109,7 @@ class Moves(Frontier):
         while item < self.work.count:
             self.item = item
             self.steps += 1
-            if self.steps % _CLOCK_EVERY == 0 and self.spent() == _TIME:
+            if (self.steps % _CLOCK_EVERY == 0 or self.words > _WIDE) and self.spent() == _TIME:
                 return _TIME
             if self.work.count + self.out.count > self.most:
                 return _MEMORY

@@ -237,10 +237,12 @@ class Linearizable:
                 "time": f"the time limit of {self._time_limit_s:g} s",
                 "memory": f"the limit of {self._max_configurations} configurations",
                 "bytes": f"the limit of {MAX_BYTES >> 20} MB for the states of the object",
+                "width": "its limit on operations that are open at once",
                 "process": "the memory that the system allows this process",
             }[outcome.limit]
             events = f"event {last}" if first == last else f"events {first} to {last}"
-            reasons.append(not_decided(key, f"the search reached {limit} at {events}"))
+            where = "" if outcome.limit == "width" else f" at {events}"
+            reasons.append(not_decided(key, f"the search reached {limit}{where}"))
         if len(undecided) > MAX_REPORTED:
             reasons.append(f"{len(undecided) - MAX_REPORTED} more keys are undecided")
         return reasons

@@ -111,6 +111,9 @@ _VAGUE_LEVELS: Final = (_LEVELS[0], _Level(64, 512, 32), *_LEVELS[2:])
 """Used if most operations are of unknown outcome: there, wide beams are slow, and covers decide more."""
 _NEAR: Final = 16384  # operations after a cover's last mark up to which the cover is tried before a wider beam
 _WORD_BYTES: Final = 8
+_WORD_BITS: Final = 64
+_MASK_BYTES: Final = 256 << 20  # for the masks of the moves; enough for 46,000 operations that are open at once
+_WIDE: Final = 16  # words of a mask from which on marks are rarer
 _FEWEST_WORDS: Final = 8  # of a configuration, without its masks and counts
 _MARK_EVERY: Final = 256  # operations between two marks of a walk
 _AHEAD: Final = 256  # operations that an attempt must get beyond the loss
@@ -148,7 +151,8 @@ class Outcome:
             search ended.
         since: if unknown, the invocation of the oldest operation that was open at `row`.
         limit: if unknown, the limit that ended the search: "time", "memory" (of configurations),
-            "bytes" (of states) or "process" (the system gave it no more memory).
+            "bytes" (of states), "width" (too many operations are open at once) or "process" (the system gave it no
+            more memory).
     """
 
     status: Status
@@ -232,9 +236,12 @@ class Engine:
             self.stop()
         self._vague = 2 * len(unknown) > hi - lo
         lanes = self._lanes(unknown)
-        code, words = self._module.NARROW, 0
+        code, words = self._module.NARROW, self._words(lo, hi) - 1
         while code == self._module.NARROW:
             words += 1
+            if _WORD_BYTES * words * (_WORD_BITS * words + len(lanes[0]) + len(self._ops.kinds)) > _MASK_BYTES:
+                return Outcome("unknown", int(self._ops.invoke[lo]), limit="width")
+            self._walk.mark_every = _MARK_EVERY * max(1, words // _WIDE)  # a mark holds all open operations
             size = _WORD_BYTES * (_FEWEST_WORDS + 2 * words + len(lanes[0]))
             self._most = min(self._most, MAX_BYTES // size)
             self._enter = (lo, hi, words, *lanes, self._most)
@@ -259,6 +266,15 @@ class Engine:
     def reached(self) -> list[State]:
         """Return states in which the object that was decided last may be in the end, if its history is valid."""
         return [self._tables.state(number) for number in self._walk.reached()]
+
+    def _words(self, lo: int, hi: int) -> int:
+        """Return how many words a mask needs for the most operations of an object that are open at once."""
+        if hi - lo <= _WORD_BITS:
+            return 1
+        certain = self._ops.ret[lo:hi] != NEVER_COMPLETES
+        invoke, ret = self._ops.invoke[lo:hi][certain], np.sort(self._ops.ret[lo:hi][certain], kind="stable")
+        most = int((np.arange(len(invoke)) - np.searchsorted(ret, invoke)).max(initial=0))
+        return most // _WORD_BITS + 1
 
     def _decide(self, hi: int) -> int:
         self._marks, self._covers = [], []

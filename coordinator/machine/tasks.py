@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Collection, Iterable, Mapping
 from heapq import heappop, heappush
 from typing import Any, Final
@@ -10,6 +11,8 @@ SUBMITTED: Final = "submitted"
 CLAIMED: Final = "claimed"
 COMPLETED: Final = "completed"
 FAILED: Final = "failed"
+
+_LATE_US: Final = 2_000_000  # clients' clocks rarely differ by more
 
 
 class Task:
@@ -37,6 +40,13 @@ class Task:
         self.result: Any = None
         self.claims = 0
         self.end = 0
+
+    def copy(self) -> Task:
+        """Return a task with the same fields."""
+        task = Task(self.id, self.wanted, self.last)
+        task.state, task.epoch, task.worker, task.result = self.state, self.epoch, self.worker, self.result
+        task.claims, task.end = self.claims, self.end
+        return task
 
     def is_held(self, now: int) -> bool:
         """Say whether a worker has a valid claim."""
@@ -67,6 +77,7 @@ class Tasks:
     def __init__(self) -> None:
         self.all: dict[str, Task] = {}
         self._open: dict[str, Task] = {}
+        self._late: list[tuple[int, str]] = []  # sorted deadlines of the tasks that left `_open` because of them
         self._last_worker: dict[str, str] = {}
         self._ends: list[tuple[int, str, int]] = []  # a heap with end, task and epoch of the claims
 
@@ -85,6 +96,14 @@ class Tasks:
             if task.state != COMPLETED:
                 self._open[task.id] = task
                 heappush(self._ends, (task.end, task.id, task.epoch))
+
+    def take_over(self, other: Tasks) -> None:
+        """Become a copy of other tasks. Both share those that can never change again, which are nearly all."""
+        self.all, self._late, self._last_worker = dict(other.all), list(other._late), dict(other._last_worker)
+        for name in (*other._open, *(name for _, name in other._late)):
+            task = self.all[name] = other.all[name].copy()
+            heappush(self._ends, (task.end, task.id, task.epoch))
+        self._open = {name: self.all[name] for name in other._open}
 
     def next_end(self, now: int) -> int | None:
         """Return when the next claim ends by itself; None if there is no valid claim."""
@@ -106,12 +125,23 @@ class Tasks:
         The greatest priority comes first, then the worker's preferred tasks, then those that belong to its earlier
         ones, then the oldest.
         """
+        self._drop_failed(now, clients_now)
         free = (task for task in self.open() if task.can_be_claimed(now, clients_now))
         fitting = [task for task in free if task.fits(worker, capabilities)]
         return max(fitting, key=lambda task: self._rank(task, worker), default=None)
 
+    def _drop_failed(self, now: int, clients_now: int) -> None:
+        """Keep tasks that have failed out of the search, which would else grow with every one. No answer changes."""
+        if self._late and clients_now < self._late[-1][0]:  # this client's clock is behind
+            self._open = {name: task for name, task in self.all.items() if task.state != COMPLETED}
+            self._late.clear()
+        for task in [task for task in self._open.values() if task.status(now, clients_now - _LATE_US) == FAILED]:
+            del self._open[task.id]
+            if task.last is not None and task.claims <= task.wanted["retries_max"]:
+                insort(self._late, (task.last, task.id))
+
     def open(self) -> Iterable[Task]:
-        """Return the tasks that were not completed, the oldest first. The order must be the same on all nodes."""
+        """Return the tasks that may still be completed, the oldest first. The order must be the same on all nodes."""
         return self._open.values()
 
     def _rank(self, task: Task, worker: str) -> tuple[int, bool, int]:
@@ -141,4 +171,4 @@ class Tasks:
     def complete(self, task: Task, result: Any) -> None:
         """Store a result."""
         task.state, task.result = COMPLETED, result
-        del self._open[task.id]
+        self._open.pop(task.id, None)

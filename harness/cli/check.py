@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from kingslayer import progress
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.model_options import model_options, take_model
@@ -86,6 +87,7 @@ def check(
     from kingslayer.formats.names import Renames
     from kingslayer.harness.check import check, together, write_report
 
+    _show_progress()
     if report and len(paths) > 1:
         raise UsageError("--report is for a single history", "check each history with a command of its own")
     if report and report.exists() and paths[0].exists() and report.samefile(paths[0]):
@@ -113,6 +115,16 @@ def check(
         else:
             say(f"report: {report}", err=True)
     return summary.exit_code
+
+
+def _show_progress() -> None:
+    """Show the progress of this command on a terminal, and say first if it will be slow."""
+    from kingslayer.checkers import COMPILED
+    from kingslayer.harness.run.judge import COMPILE
+
+    if not COMPILED:
+        output.warn(f"the kernels are not compiled. {COMPILE}")
+    click.get_current_context().with_resource(progress.shown())
 
 
 @click.command("export")

@@ -85,6 +85,9 @@ def _run() -> int:
         return _code("interrupted", 130)
     except errors.HarnessError as error:
         return _fail(error)
+    except MemoryError:
+        hint = "give this process more memory (see ulimit -v), or use a smaller file or a shorter run"
+        return _fail(errors.UsageError("there is not enough memory for this input", hint))
     except SystemExit as error:  # no command of kingslayer exits by itself
         hint = "the code of a system or a workload must not end the program"
         return _fail(errors.ContractError(errors.describe(error), hint))

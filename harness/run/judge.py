@@ -27,7 +27,7 @@ from kingslayer.verdict import Seconds, Summary, Verdict, merge
 SLOW_S: Final = 10.0
 """A check that takes longer should run on compiled kernels."""
 
-_COMPILE: Final = (
+COMPILE: Final = (
     "Compiled kernels are up to 50 times faster: install a C compiler, then install kingslayer again "
     "(in a clone of the repository: make setup)"
 )
@@ -86,7 +86,7 @@ def judge(
     verdict = merge(verdicts)
     check_s = time.perf_counter() - start
     if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
-        warn(f"the check took {took_s:.0f} s. {_COMPILE}")
+        warn(f"the check took {took_s:.0f} s. {COMPILE}")
     end = _end(history)
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = [*dict.fromkeys([*errors, *_failure(end)]), *_problems(history, end), *shortfall]
@@ -128,6 +128,9 @@ def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> V
         return checker.check(history)
     except HarnessError:
         raise
+    except MemoryError:
+        reason = f"the checker {checker.name} needs more memory than this process may use"
+        return Verdict(status="unknown", engine=checker.name, reasons=(reason,))
     except (Exception, SystemExit) as error:  # a checker of the user may raise anything
         warn(f"the checker {checker.name} crashed:\n{traceback.format_exc()}")
         reason = f"the checker {checker.name} crashed: {describe(error)}"

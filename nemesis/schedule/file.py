@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import combinations
 from pathlib import Path
 
 import msgspec
@@ -12,9 +11,10 @@ import msgspec
 from kingslayer.config import Schedule, Step, When
 from kingslayer.errors import UsageError
 from kingslayer.format_version import stamped
+from kingslayer.limits import RUN_S_MAX
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MOMENTS
-from kingslayer.nemesis.schedule.overlap import conflict_of_steps
+from kingslayer.nemesis.schedule.overlap import check_count, first_conflict
 from kingslayer.nemesis.targets import MOMENT, placed
 from kingslayer.settings_files import read_json
 
@@ -41,6 +41,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
         UsageError: the file cannot be read, or a step is not possible. The message names the file and the mistake.
     """
     schedule = read_json(path, _Schedule, "give the schedule.json of a stored run; docs/reference.md shows the format")
+    check_count(len(schedule.steps))
     steps = sorted(schedule.steps, key=lambda step: step.start_s)
     if len({step.fault for step in steps}) < len(steps):
         raise UsageError(f"{path}: two steps have the same fault number", "number the faults 0, 1, 2, …")
@@ -49,11 +50,11 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
             check(step, nodes)
         except UsageError as error:
             raise UsageError(f"{path}: fault {step.fault}: {error.message}", error.hint) from error
-    for before, after in combinations(steps, 2):
-        if common := conflict_of_steps(before, after):
-            message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
-            hint = f"both hold {common}, so they cannot be active at once: change start_s or stop_s"
-            raise UsageError(f"{message} is healed", hint)
+    if found := first_conflict(steps):
+        before, after = steps[found[0]], steps[found[1]]
+        message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
+        hint = f"both hold {found[2]}, so they cannot be active at once: change start_s or stop_s"
+        raise UsageError(f"{message} is healed", hint)
     return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)))
 
 
@@ -66,6 +67,8 @@ def check(step: Step, nodes: Sequence[str]) -> None:
     if not 0 <= step.start_s < step.stop_s:
         message = f"it lasts from {step.start_s:g} to {step.stop_s:g} s"
         raise UsageError(message, "it must begin at 0 s or later, and end after its begin")
+    if step.stop_s > RUN_S_MAX:
+        raise UsageError(f"it ends at {step.stop_s:g} s, and the limit is {RUN_S_MAX:,} s", "times are in seconds")
     if step.when:
         _check_when(step.when, step)
     elif any(isinstance(item, list | tuple) and MOMENT in item for item in step.params.values()):
@@ -84,7 +87,7 @@ def _check_when(when: When, step: Step) -> None:
         )
     try:
         re.compile(when.pattern)
-    except re.error as error:
+    except (re.error, RecursionError, OverflowError) as error:
         raise UsageError(
             f"pattern {when.pattern!r} is no regular expression: {error}", "see Python's module re"
         ) from error

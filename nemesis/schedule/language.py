@@ -17,7 +17,7 @@ from kingslayer.config import Schedule, Step, When
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import check
-from kingslayer.nemesis.schedule.overlap import conflict_of_steps
+from kingslayer.nemesis.schedule.overlap import check_count, first_conflict
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.targets import MOMENT, Target, TargetParams, pick_nodes, sizes
 from kingslayer.settings_files import read_toml
@@ -80,18 +80,19 @@ def read(
         UsageError: the file cannot be read, or is wrong. The message names the file, the table and the key.
     """
     tables = _parsed(path)
+    check_count(len(tables.fault))
     fixed: list[Step] = []
     for number, table in enumerate(tables.fault, 1):
         try:
             step = _step(table, nodes, time_limit_s, random)
             check(step, nodes)
-            for other, before in enumerate(fixed, 1):
-                if common := conflict_of_steps(before, step):
-                    message = f"it conflicts with [[fault]] {other}: both hold {common} at the same time"
-                    raise UsageError(message, "change their times or nodes")
         except UsageError as error:
             raise UsageError(f"{path}: [[fault]] {number}: {error.message}", error.hint) from error
         fixed.append(step)
+    if found := first_conflict(fixed):
+        other, number = sorted(at + 1 for at in found[:2])
+        message = f"it conflicts with [[fault]] {other}: both hold {found[2]} at the same time"
+        raise UsageError(f"{path}: [[fault]] {number}: {message}", "change their times or nodes")
     return plan(_phases(path, tables.phase, time_limit_s, interval_s, every, nodes), fixed, nodes, random)
 
 

@@ -11,10 +11,12 @@ from a moment. If two of those meet, the nemesis does not inject the later one, 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kingslayer.config import Step
+from kingslayer.errors import UsageError
+from kingslayer.limits import ACTIVE_FAULTS_MAX, STEPS_MAX
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.targets import LEADER, MOMENT
@@ -48,6 +50,36 @@ def conflict_of_steps(one: Step, other: Step) -> str:
     if one.when or other.when or one.stop_s <= other.start_s or other.stop_s <= one.start_s:
         return ""
     return conflict(family(one.kind), _known_nodes(one.params), family(other.kind), _known_nodes(other.params))
+
+
+def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
+    """Return the places of the first two steps in time that conflict, and what both hold; None if there are none.
+
+    Raises:
+        UsageError: too many faults are active at once.
+    """
+    active: list[int] = []
+    for at in sorted((at for at, step in enumerate(steps) if not step.when), key=lambda at: steps[at].start_s):
+        active = [other for other in active if steps[other].stop_s > steps[at].start_s]
+        for other in active:
+            if common := conflict_of_steps(steps[other], steps[at]):
+                return other, at, common
+        active.append(at)
+        if len(active) > ACTIVE_FAULTS_MAX:
+            message = f"more than {ACTIVE_FAULTS_MAX} faults are active at {steps[at].start_s:g} s"
+            raise UsageError(message, "give them different times")
+    return None
+
+
+def check_count(count: float) -> None:
+    """Check that a run may have so many faults.
+
+    Raises:
+        UsageError: it may not.
+    """
+    if count > STEPS_MAX:
+        message = f"the run would have {count:,.0f} faults, and the limit is {STEPS_MAX:,}"
+        raise UsageError(message, "give a shorter time limit, a longer interval, or fewer steps")
 
 
 def _known_nodes(params: Mapping[str, Any]) -> tuple[str, ...]:

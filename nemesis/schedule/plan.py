@@ -14,6 +14,8 @@ be active, or if a fault in such a slot takes hold of the same thing.
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
@@ -25,7 +27,7 @@ from kingslayer.config import Schedule, Step
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.schedule.overlap import share_a_hold
+from kingslayer.nemesis.schedule.overlap import check_count, share_a_hold
 
 LEAD_S_MAX: Final = 3.0
 EARLY_MAX: Final = 0.1
@@ -66,13 +68,37 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
         All steps, numbered in the order of time.
 
     Raises:
-        UsageError: a family is unknown or needs more nodes, or a time is too short.
+        UsageError: a family is unknown or needs more nodes, a time is too short, or there are too many faults.
     """
     steps = [*fixed]
+    check_count(len(fixed) + sum(_slots(phase) for phase in phases))
+    held = _Held(fixed)
     for phase in phases:
-        steps += _Planner(phase, [step for step in fixed if not step.when], nodes, random).steps()
+        steps += _Planner(phase, held, nodes, random).steps()
     steps.sort(key=lambda step: step.start_s)
     return Schedule(tuple(msgspec.structs.replace(step, fault=number) for number, step in enumerate(steps)))
+
+
+def _slots(phase: Phase) -> float:
+    """Return about how many faults a phase has."""
+    return (phase.stop_s - phase.start_s) / max(phase.interval_s, INTERVAL_S_MIN) if phase.weights else 0.0
+
+
+class _Held:
+    """When the fixed faults hold each thing."""
+
+    def __init__(self, fixed: Sequence[Step]) -> None:
+        self._starts: dict[str, list[float]] = defaultdict(list)
+        self._latest_stops: dict[str, list[float]] = defaultdict(list)
+        for step in sorted((step for step in fixed if not step.when), key=lambda step: step.start_s):
+            for hold in family(step.kind).holds:
+                self._starts[hold].append(step.start_s)
+                self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
+
+    def conflicts(self, each: Family, start_s: float, stop_s: float) -> bool:
+        """Return whether a fixed fault holds anything that a family needs in this time."""
+        begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in each.holds)
+        return any(count and self._latest_stops[hold][count - 1] > start_s for hold, count in begun)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +117,7 @@ class _Planner:
     """Plans one phase."""
 
     phase: Phase
-    fixed: Sequence[Step]
+    held: _Held
     nodes: Sequence[str]
     random: Random
 
@@ -131,7 +157,7 @@ class _Planner:
             end = start + random.uniform(STAY_MIN, STAY_MAX)
             left = left or random.sample(bag, len(bag))
             start_s, stop_s = first_s + slot_s * (slot + start), first_s + slot_s * (slot + end)
-            fitting = next((each for each in left if not self._conflicts_with_fixed(each, start_s, stop_s)), None)
+            fitting = next((each for each in left if not self.held.conflicts(each, start_s, stop_s)), None)
             if fitting is not None:
                 left.remove(fitting)
                 dealt.append(_Dealt(slot, slot, start_s, end, fitting))
@@ -139,24 +165,21 @@ class _Planner:
 
     def _lasting(self, dealt: list[_Dealt], first_s: float, slot_s: float) -> list[_Dealt]:
         """Extend faults into later slots."""
+        recent: list[_Dealt] = []  # the earlier faults that last beyond the present one's slot
+        by_slot = {each.slot: each for each in dealt}
         for at, each in enumerate(dealt):
+            recent = [other for other in (*recent, *dealt[max(at - 1, 0) : at]) if other.last > each.slot]
             wanted = self.random.randint(0, self.phase.overlap - 1) if self.phase.overlap > 1 else 0
             for slot in range(each.slot + 1, each.slot + 1 + wanted):
-                active = [other for other in dealt[:at] if other.last >= slot]
-                beside = [other for other in dealt[at + 1 :] if other.slot == slot]
+                active = [other for other in recent if other.last >= slot]
+                beside = [by_slot[slot]] if slot in by_slot else []
                 stop_s = first_s + slot_s * (slot + each.end)
                 if (
                     slot > dealt[-1].slot
                     or len(active) + len(beside) >= self.phase.overlap
                     or any(share_a_hold(each.family, other.family) for other in beside)
-                    or self._conflicts_with_fixed(each.family, each.start_s, stop_s)
+                    or self.held.conflicts(each.family, each.start_s, stop_s)
                 ):
                     break
                 dealt[at] = replace(dealt[at], last=slot)
         return dealt
-
-    def _conflicts_with_fixed(self, each: Family, start_s: float, stop_s: float) -> bool:
-        return any(
-            share_a_hold(each, family(step.kind)) and start_s < step.stop_s and step.start_s < stop_s
-            for step in self.fixed
-        )

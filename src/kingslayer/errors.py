@@ -26,7 +26,13 @@ TEXT_CHARS_MAX: Final = 300
 """So much of the text of an unexpected exception is shown."""
 
 
+_LINE_CHARS_MAX: Final = 2_000
 _RAISED: Final = re.compile(r"(?:\S+ raised )?(\w+)(?::| at |$)")
+
+
+def _without_middle(line: str) -> str:
+    """Cut a line that holds a long value. Its beginning says where the error is, and its end says why."""
+    return line if len(line) <= _LINE_CHARS_MAX else f"{line[:TEXT_CHARS_MAX]}…{line[-TEXT_CHARS_MAX:]}"
 
 
 class HarnessError(Exception):
@@ -41,7 +47,7 @@ class HarnessError(Exception):
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
-        self.message = message
+        self.message = "\n".join(map(_without_middle, message.split("\n")))
         self.hint = hint
 
     def __str__(self) -> str:

@@ -25,6 +25,9 @@ DIGITS_MAX: Final = 4_000
 STEPS_MAX: Final = 100_000
 """Faults of one run."""
 
+ACTIVE_FAULTS_MAX: Final = 500
+"""Faults of a schedule that are active at once."""
+
 RUN_S_MAX: Final = 30 * 24 * 3600
 """The time limit of a run, and any time in its schedule."""
 

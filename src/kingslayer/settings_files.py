@@ -15,13 +15,12 @@ import msgspec
 
 from kingslayer.errors import UsageError
 from kingslayer.format_version import unstamped
-from kingslayer.limits import DIGITS_MAX, TOO_DEEP, TOO_MANY_DIGITS, cut, is_too_deep
+from kingslayer.limits import DIGITS_MAX, TOO_DEEP, TOO_MANY_DIGITS, is_too_deep
 from kingslayer.text_files import read_text
 
 T = TypeVar("T")
 
 _INTEGER_MAX: Final = 10**DIGITS_MAX
-_REASON_CHARS_MAX: Final = 400
 _TYPOGRAPHIC: Final = re.compile("[\u201c\u201d\u201e\u2018\u2019\u2013\u2212\u00a0\u200b]")
 _LINE: Final = re.compile(r"line (\d+)")
 
@@ -64,7 +63,7 @@ def _read(path: Path, language: str, parse: Callable[[str], Any], kind: type[T],
         reason = TOO_DEEP
     except ValueError:  # both parsers pass on the error of int()
         reason = TOO_MANY_DIGITS
-    raise UsageError(f"{path}: {cut(reason, _REASON_CHARS_MAX)}", hint)
+    raise UsageError(f"{path}: {reason}", hint)
 
 
 def _without_repeats(members: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from kingslayer.printable import visible
+from kingslayer.progress import erase
 
 
 def columns() -> int:
@@ -28,6 +29,7 @@ def say(text: object = "", *, err: bool = False, **style: Any) -> None:
         err: print it on stderr.
         style: arguments of click.style.
     """
+    erase()
     shown = visible(str(text))
     try:
         click.echo(click.style(shown, **style) if style and not os.environ.get("NO_COLOR") else shown, err=err)

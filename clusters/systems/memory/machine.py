@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import Protocol, Self
@@ -10,6 +11,7 @@ from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.coordinator.machine.keys import Change, Value
 from kingslayer.coordinator.machine.outcome import DROPPED, Outcome
 from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.tasks import Tasks
 from kingslayer.coordinator.node.watches import Watch
 from kingslayer.coordinator.raft.members import Configuration
 from kingslayer.errors import Definite
@@ -42,8 +44,10 @@ class Machine(State):
 
     def copy(self) -> Self:
         """Return a new machine with a snapshot of this one. It lacks what a bug has stored in its own attributes."""
-        other = type(self)(self.random)
-        other.load(self.dump(), self.members.now)
+        other, without_tasks = type(self)(self.random), copy.copy(self)
+        without_tasks.tasks = Tasks()  # they grow with the run, and every fault takes a snapshot
+        other.load(without_tasks.dump(), self.members.now)
+        other.tasks.take_over(self.tasks)
         return other
 
     def sometimes(self, probability: float) -> bool:

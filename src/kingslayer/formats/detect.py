@@ -43,6 +43,7 @@ _WITHOUT_LINES: Final = ("jepsen-edn", "elle-json")
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # +1 and -1
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[{]}"))
 _SURELY_A_HEADER: Final = 3  # names of members in one line
+_SHORT_READ: Final = re.compile(rb'r(?:ead)?"\s*,\s*(?:"[^"]*"|[^,\[\]]+|\[[^\[\]]*\])\s*\]')  # ["r", key]
 _JSON_OBJECT: Final = re.compile(r"\{\s*[\"}]")
 _JSON_ARRAY: Final = re.compile(r"\[\s*\{\s*[\"}]")
 _EDN_MAP: Final = re.compile(r"[\s\[(]*\{")
@@ -113,7 +114,8 @@ def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
         return _foreign(file, JSON_LINES, choices)
     try:
         history = History.decode(file.data, Path(file.path))
-        if _is_as_recorded(history, choices) and not _may_be_too_deep(file, history):
+        has_short_reads = "txn" in history.columns.fs and _SHORT_READ.search(file.data)
+        if _is_as_recorded(history, choices) and not has_short_reads and not _may_be_too_deep(file, history):
             return Imported(history, OWN)
     except HistoryError as error:  # another tool's lines may lack members, or have another order
         try:

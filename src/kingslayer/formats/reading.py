@@ -32,6 +32,7 @@ APART_NS: Final = 1_000_000
 
 UNKNOWN_READ: Final = "nil: the read is unknown"
 _TYPES: Final[tuple[EventType, ...]] = ("ok", "fail", "info", "invoke")
+_READS: Final = (":r", "r", ":read", "read")
 _TOKENS: Final = ("fencing-token", "fencing_token", "fencingtoken", "fence", "token")
 
 Rows = NDArray[np.int64]
@@ -105,6 +106,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     refuse_other_values(records, invoked, completed)
     keys = take_keys(records, invoked, completed, reading.keyed, remarks)
     refuse_other_keys(records, invoked, completed, keys)
+    _lengthen_reads(records)
     _complete(records, invoked, completed)
     _take_tokens(records, invoked, completed)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if reading.nil_is_unknown else 0
@@ -153,6 +155,23 @@ def _refuse_pair(records: Records, rows: Rows, wrong: Rows, is_call: NDArray[np.
     open_row = int(rows[np.flatnonzero(rows == row)[0] - 1])
     reason = f"process {process} invokes {f} while its operation of line {records.line(open_row)} is open"
     raise records.place(row).error(reason, "was the file edited, or joined from two runs?")
+
+
+def _lengthen_reads(records: Records) -> None:
+    """Give each read [r key] of a transaction the value null, as Elle does."""
+    rows = np.flatnonzero(_named(records, np.arange(len(records)), "txn"))
+    items = records.values.items
+    numbers = np.unique(records.value[rows]).tolist()
+    short = [number for number in numbers if type(items[number]) is list and any(map(_is_short_read, items[number]))]
+    if short:
+        whole = [[[*part, None] if _is_short_read(part) else part for part in items[number]] for number in short]
+        renumbered = np.arange(len(items), dtype=np.int32)
+        renumbered[short] = records.values.add(whole)
+        records.value[rows] = renumbered[records.value[rows]]
+
+
+def _is_short_read(part: Any) -> bool:
+    return type(part) is list and len(part) == 2 and part[0] in _READS
 
 
 def _complete(records: Records, invoked: Rows, completed: Rows) -> None:
@@ -231,7 +250,7 @@ def _forget_nil_parts(records: Records, rows: Rows) -> int:
 
 
 def _reads_nil(part: Any) -> bool:
-    return isinstance(part, list) and len(part) == 3 and part[2] is None and part[0] in (":r", "r", ":read", "read")
+    return isinstance(part, list) and len(part) == 3 and part[2] is None and part[0] in _READS
 
 
 def _is_evidence(records: Records, invoked: Rows, completed: Rows) -> NDArray[np.bool_]:

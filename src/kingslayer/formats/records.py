@@ -19,8 +19,6 @@ from kingslayer.quoting import command_line
 
 HINT: Final = "docs/how-to-import.md shows what each format looks like"
 
-_REASON_CHARS_MAX: Final = 400
-
 INVOKE: Final = 3
 """The type of an invocation, beside OK, FAIL and INFO."""
 
@@ -35,7 +33,7 @@ class Place(NamedTuple):
 
     def error(self, reason: str, hint: str = HINT) -> HistoryError:
         """Return an error that names the file, the line and the reason."""
-        return HistoryError(f"{self.path}:{self.line}: {cut(reason, _REASON_CHARS_MAX)}", hint)
+        return HistoryError(f"{self.path}:{self.line}: {reason}", hint)
 
 
 class Members(NamedTuple):

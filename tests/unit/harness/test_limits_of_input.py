@@ -1,0 +1,167 @@
+"""Input past a limit gets a clear refusal or an unknown verdict, and never a crash or a wait without end."""
+
+import io
+import json
+import subprocess
+import sys
+import threading
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from kingslayer import progress
+from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.coordinator.machine.tasks import Tasks
+from kingslayer.errors import HistoryError, UsageError
+from kingslayer.harness.check import check, export
+from kingslayer.harness.signals import deadline
+from kingslayer.history import History
+from kingslayer.limits import STEPS_MAX
+from kingslayer.nemesis.schedule import file, language, overlap
+from kingslayer.nemesis.schedule.plan import Phase, plan
+from kingslayer.reports.text import explain
+from kingslayer.terminal import say
+from kingslayer.verdict import Verdict
+
+NODES = ["n1", "n2", "n3"]
+SETTINGS = Path(__file__).parents[2] / "data" / "settings"
+
+
+def history(folder, *events):
+    names = ("process", "type", "f", "value")
+    maps = ({"index": at, "time": at} | dict(zip(names, event, strict=True)) for at, event in enumerate(events))
+    (folder / "history.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in maps))
+    return folder / "history.jsonl"
+
+
+def test_settings_are_read_as_windows_saves_them():
+    """Schedules and hosts may have a byte-order mark, or be UTF-16."""
+    plans = [
+        language.read(SETTINGS / name, NODES, 30.0, 6.0, [], Random(1))
+        for name in ("faults-with-bom.toml", "faults-utf16.toml")
+    ]
+    assert plans[0] == plans[1]
+    assert {step.kind for step in plans[0].steps} == {"pause", "partition", "kill"}
+    assert [step.kind for step in file.load(SETTINGS / "schedule-with-bom.json", NODES).steps] == ["partition"]
+    hosts = read_hosts(str(SETTINGS / "hosts-with-bom.toml"))
+    assert [(host.user, host.name) for host in hosts] == [("root", "lab1"), ("root", "lab2")]
+
+
+def test_steps_are_compared_only_with_those_that_overlap(tmp_path, monkeypatch):
+    """A long schedule costs one comparison for each overlap, and a conflict at its end is still found."""
+    compared, compare = [], overlap.conflict_of_steps
+    monkeypatch.setattr(overlap, "conflict_of_steps", lambda *steps: compared.append(steps) or compare(*steps))
+    steps = [{"fault": at, "kind": "kill", "start_s": at, "stop_s": at + 0.5} for at in range(300)]
+    steps = [step | {"params": {"nodes": ["n1"]}} for step in (*steps, steps[-1] | {"fault": 300})]
+    (tmp_path / "schedule.json").write_text(json.dumps({"steps": steps}))
+    with pytest.raises(UsageError, match=r"fault 300 \(kill\) starts before fault 299"):
+        file.load(tmp_path / "schedule.json", NODES)
+    assert len(compared) == 1
+
+
+def test_too_many_faults_and_too_late_ones_are_refused(tmp_path):
+    """Nothing is planned past the limits on steps and on time."""
+    with pytest.raises(UsageError, match=f"the limit is {STEPS_MAX:,}"):
+        plan([Phase(0.0, 1e9, 6.0, {"kill": 1})], [], NODES, Random(1))
+    step = {"fault": 0, "kind": "kill", "start_s": 1, "stop_s": 1e18, "params": {"nodes": ["n1"]}}
+    (tmp_path / "schedule.json").write_text(json.dumps({"steps": [step]}))
+    with pytest.raises(UsageError, match=r"it ends at 1e\+18 s"):
+        file.load(tmp_path / "schedule.json", NODES)
+
+
+def test_a_file_that_does_not_fit_in_memory_is_refused(tmp_path):
+    """Under a limit of 2 GB, a history of 3 GB is a usage error and not a bug."""
+    path = history(tmp_path, (0, "invoke", "read", None))
+    with path.open("ab") as sparse:
+        sparse.truncate(3 << 30)
+    argv = [sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "check", str(path)]
+    limited = ["sh", "-c", 'ulimit -v 2000000; exec "$@"', "sh", *argv, "--model", "register"]
+    done = subprocess.run(limited, capture_output=True, text=True, check=False)
+    assert (done.returncode, "too large for the memory" in done.stderr) == (2, True)
+
+
+def test_a_deep_value_is_not_exported(tmp_path):
+    """No export is written that the reader would refuse."""
+    value = json.loads("[" * 100 + "]" * 100)
+    path = history(tmp_path, (0, "invoke", "write", value), (0, "ok", "write", value))
+    with pytest.raises(HistoryError, match="more than 100 levels"):
+        export(path, "jepsen-edn", None, "auto", pytest.fail)
+    assert [each.name for each in tmp_path.iterdir()] == [path.name]
+
+
+def test_a_long_value_is_cut(tmp_path):
+    """Neither a verdict nor an error prints a long value whole."""
+    path = history(tmp_path, (0, "invoke", "read", None), (0, "ok", "read", "x" * 100_000))
+    assert len("\n".join(explain(*check(path, "register", None, pytest.fail)))) < 2_000
+    with pytest.raises(HistoryError, match="not an integer") as refusal:
+        check(path, "counter", None, pytest.fail)
+    assert len(str(refusal.value)) < 2_000
+
+
+@pytest.mark.parametrize(
+    ("count", "verdict"), [(200, "valid"), pytest.param(50_000, "unknown", marks=pytest.mark.slow)]
+)
+def test_very_many_operations_at_once_are_decided_or_given_up(tmp_path, count, verdict):
+    """The search takes more operations than a word has bits, and does not begin where its masks would fill memory."""
+    calls = [(at, "invoke", *(("write", at % 5) if at % 2 else ("read", None))) for at in range(count)]
+    answers = [(at, "ok", "write" if at % 2 else "read", (at + 1 - at % 2) % 5) for at in range(count)]
+    summary, _ = check(history(tmp_path, *calls, *answers), "register", None, pytest.fail)
+    assert summary.verdict == verdict
+    assert verdict == "valid" or "operations that are open at once" in summary.reasons[0]
+
+
+def test_the_time_limit_ends_a_checker_that_ignores_it(monkeypatch):
+    """A checker without an end is unknown after the limit, and a quick one keeps its verdict."""
+
+    class Checker:
+        name = "mine"
+
+        def __init__(self, is_endless):
+            self.is_endless = is_endless
+
+        def check(self, history):
+            while self.is_endless:
+                pass
+            return Verdict(status="valid")
+
+    assert deadline.limited([Checker(False)], 1e30)[0].check(History([])).status == "valid"
+    monkeypatch.setattr(deadline, "_GRACE_S", 0.0)
+    verdict = deadline.limited([Checker(True)], 0.01)[0].check(History([]))
+    assert verdict.status == "unknown"
+    assert verdict.reasons == ("the checker mine did not finish within the time limit of 0.01 s",)
+
+
+def test_a_terminal_shows_the_step_until_other_text_comes(monkeypatch):
+    """The progress line names the step, and is erased before a warning."""
+    written = threading.Event()
+
+    class Terminal(io.StringIO):
+        def isatty(self):
+            return True
+
+        def flush(self):
+            written.set()
+
+    monkeypatch.setattr("sys.stderr", Terminal())
+    monkeypatch.setattr(progress, "EVERY_S", 0.001)
+    with progress.shown():
+        progress.begin("checking 5 operations")
+        assert written.wait(60)
+        progress.begin("")
+        say("warning", err=True)
+    assert sys.stderr.getvalue().endswith("s  checking 5 operations\r\x1b[Kwarning\n")
+
+
+def test_failed_tasks_leave_the_search_but_not_for_a_client_that_is_behind():
+    """The search for the next task does not grow with the run, and a copy shares no task that can still change."""
+    wanted = {"priority": 0, "capabilities": [], "preferred": [], "excluded": [], "affinity": None}
+    tasks, copy = Tasks(), Tasks()
+    tried, late = (tasks.submit(name, wanted | {"retries_max": 0, "timeout": 1}, 10) for name in ("tried", "late"))
+    tried.claims = 1
+    assert tasks.next("w", [], 0, 10**9) is None
+    assert list(tasks.open()) == []
+    copy.take_over(tasks)
+    assert tasks.next("w", [], 0, 5) is late
+    tasks.give(late, "w", 0)
+    assert copy.next("w", [], 0, 5).worker is None
