@@ -14,7 +14,7 @@ APART := --ignore tests/integration --ignore tests/pages/test_browser.py
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup demo test slow integration long coverage browser docs pictures lint bench nemeses seeds fuzz mutants attacks bugs coordinator matrix skews lock clean
+.PHONY: help setup demo test slow integration long coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -95,6 +95,11 @@ fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, 
 	$(BIN)/python -m tests.simulation.runs $(RUNS)
 	$(BIN)/python -m tests.simulation $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
+
+readers: .venv/.kernels  ## fuzz the readers of EDN, CSV and JSON with atheris, each for ten minutes (SECONDS=…)
+	$(BIN)/uv pip install --quiet --python $(BIN)/python --group fuzz
+	for reader in edn csv json; do \
+	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
 mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness and in the judge, each of which must fail a test (15 minutes)
 	$(BIN)/python -m tests.mutants

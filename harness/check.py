@@ -28,8 +28,8 @@ from kingslayer.formats.initial import CREATED
 from kingslayer.formats.reading import Imported
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
-from kingslayer.harness.subjects import criteria_of
 from kingslayer.harness.signals.deadline import limited
+from kingslayer.harness.subjects import criteria_of
 from kingslayer.history import OK, History, HistoryWarning
 from kingslayer.limits import SHOWN_CHARS_MAX, cut
 from kingslayer.op import GIVES, Op
@@ -99,11 +99,9 @@ def check(
         raise HistoryError(f"{path}: no operation of a client in it", "the process of a client is an integer")
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
-    at_most = "" if time_limit_s is None else f", for at most {time_limit_s:g} s"
-    progress.begin(f"checking {len(source.history.columns):,} operations{at_most}; Ctrl-C stops it")
     summary = judge(
         source.history,
-        limited(checkers_of(source, model, record, **limits), time_limit_s),
+        _watched(checkers_of(source, model, record, **limits), source.history, time_limit_s),
         of_run=folder is not None,
         stats=criteria.stats if criteria else None,
         remarks=criteria.remarks if criteria and not model else source.remarks,
@@ -113,13 +111,8 @@ def check(
         warn=warn,
     )
     progress.begin("")
-    if (
-        folder is None
-        and summary.verdict == "valid"
-        and not source.comparing
-        and not (source.nil_reads and (model or source.model) in _REGISTERS)
-        and (reason := unread(source.history))
-    ):
+    has_evidence = source.comparing or (source.nil_reads and (model or source.model) in _REGISTERS)
+    if folder is None and summary.verdict == "valid" and not has_evidence and (reason := unread(source.history)):
         summary = msgspec.structs.replace(summary, verdict="unknown", proved=(), reasons=(reason, *summary.reasons))
     if folder is None and choices.initial is UNSET and "initial" not in limits:
         summary = _with_hint(summary, source.history, model or source.model)
@@ -137,6 +130,13 @@ def _for_files(model: str, choices: detect.Choices, limits: dict[str, Any]) -> t
     if model == "bank":  # as in Jepsen; the workload of runs overdraws accounts
         return choices, {"allow_negative_balances": False} | limits
     return choices, limits
+
+
+def _watched(found: Sequence[Checker], history: History, time_limit_s: float | None) -> Sequence[Checker]:
+    """Show that a check begins, and return its checkers, held to the time limit."""
+    at_most = "" if time_limit_s is None else f", for at most {time_limit_s:g} s"
+    progress.begin(f"checking {len(history.columns):,} operations{at_most}; Ctrl-C stops it")
+    return limited(found, time_limit_s)
 
 
 def _history_or_run(path: Path) -> Path:

@@ -28,7 +28,7 @@ def system(name: str, toml: bool) -> None:
     They test a small server that is written as well, so they run at once. Then put your own server in its place.
     """
     module = name.lower().replace("-", "_")
-    if not re.fullmatch("[a-z][a-z0-9_]{0,39}", module) or keyword.iskeyword(module):
+    if not name.isascii() or not re.fullmatch("[a-z][a-z0-9_]{0,39}", module) or keyword.iskeyword(module):
         raise UsageError(f"{name!r} is no name for a system", "use up to 40 letters, digits and dashes, such as my-db")
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     templates = resources.files("kingslayer.harness").joinpath("new_description" if toml else "new_system")

@@ -12,6 +12,7 @@ import msgspec
 
 from kingslayer.config import OPTIONS
 from kingslayer.harness.cli.completion import complete
+from kingslayer.limits import TOO_DEEP, cut, is_too_deep
 from kingslayer.option import Option, split_pairs
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -75,6 +76,9 @@ def json_value(_: click.Context, __: click.Parameter, text: str | None) -> Any:
     if text is None:
         return msgspec.UNSET
     try:
-        return msgspec.json.decode(text)
-    except msgspec.DecodeError as error:
-        raise click.BadParameter(f"{text!r} is not JSON; text needs quotation marks, as in '\"a\"'") from error
+        value = msgspec.json.decode(text)
+    except (ValueError, RecursionError) as error:
+        raise click.BadParameter(f"{cut(text)!r} is not JSON; text needs quotation marks, as in '\"a\"'") from error
+    if is_too_deep(value):
+        raise click.BadParameter(f"it has {TOO_DEEP}")
+    return value

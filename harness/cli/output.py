@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import shlex
 import sys
 import textwrap
 from collections.abc import Iterable
@@ -11,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
+from kingslayer.quoting import command_line
 from kingslayer.terminal import columns, say
 
 if TYPE_CHECKING:
@@ -113,7 +113,7 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
     if summary.store:
         report = Path(summary.store) / "report.html"
         exists = command or report.is_file()  # after a run, it is written next
-        write = f"To write a report, type: kingslayer report {shlex.quote(summary.store)}"
+        write = f"To write a report, type: kingslayer report {command_line([summary.store])}"
         say(f"\nreport: {report}" if exists else f"\n{write}")
     if command or summary.anomalies:  # the first line may have left the window
         verdict()

@@ -14,6 +14,7 @@ from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
 from kingslayer.option import split_names
+from kingslayer.quoting import command_line
 from kingslayer.terminal import say
 
 
@@ -162,7 +163,8 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
         campaign.show([msgspec.structs.replace(row, replay="") for row in results.rows])
         say(f"\n{formats.text(results)}\nresults: {store / journal.LATEST / formats.HTML}")
         if results.new:
-            say(f"next: `kingslayer shrink {results.new[0].store}`, or `kingslayer triage {store / journal.LATEST}`")
+            of_run, of_night = (command_line([path]) for path in (results.new[0].store, store / journal.LATEST))
+            say(f"next: `kingslayer shrink {of_run}`, or `kingslayer triage {of_night}`")
     return results.exit_code
 
 

@@ -26,6 +26,7 @@ from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.history import History
 from kingslayer.op import FINAL, RUN, STATUS
 from kingslayer.protocols import Client
+from kingslayer.quoting import command_line
 from kingslayer.reports.words import amount
 from kingslayer.verdict import Summary
 from kingslayer.workloads import Workload
@@ -154,6 +155,6 @@ class ClusterSubject(Subject):
         """Say how to find out whether the user's clients are to blame for an anomaly."""
         if summary.verdict != "invalid" or not is_users(self._cluster.system):
             return summary
-        command = f"`kingslayer try {self.config.system}`"
+        command = f"`kingslayer try {command_line([self.config.system])}`"
         doubt = f"clients that send a request twice can cause anomalies, too: {command} shows whether yours do"
         return msgspec.structs.replace(summary, reasons=(*summary.reasons, doubt))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import secrets
-import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_type_hints
@@ -14,6 +13,7 @@ from msgspec import Meta
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
+from kingslayer.quoting import command_line
 
 SYSTEM: Final = "maelstrom"
 """The `system` in the configuration of such a run."""
@@ -101,7 +101,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             if field.name != "args" and (value := getattr(self, field.name)) != field.default:
                 text = f"{value:.15g}" if isinstance(value, float) else str(value)
                 words += [_flag(field.name)] if value is True else [_flag(field.name), text]
-        return shlex.join([*words, "--", *self.args] if self.args else words)
+        return command_line([*words, "--", *self.args] if self.args else words)
 
     def config(self) -> RunConfig:
         """Return the test in the terms of other runs, for workers, store and report."""

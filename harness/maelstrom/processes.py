@@ -22,6 +22,7 @@ from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.run.store import NODES, RunFolder
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.quoting import command_line
 from kingslayer.reports.words import cut
 
 LINE_BYTES_MAX: Final = 64 << 20
@@ -77,7 +78,7 @@ def find_program(name: str) -> str:
     path = os.path.expanduser(name)
     if os.path.isfile(path):
         if not os.access(path, os.X_OK):
-            raise UsageError(f"--bin {name} is not executable", f"type: chmod +x {name}")
+            raise UsageError(f"--bin {name} is not executable", f"type: chmod +x {command_line([name])}")
         return os.path.abspath(path)
     if found := shutil.which(name):
         return found

@@ -20,6 +20,7 @@ from kingslayer.history import History
 from kingslayer.lines import without_collections
 from kingslayer.op import CONDITION, END, FINAL, GROWTH, RUN, STATUS, Op
 from kingslayer.protocols import Checker
+from kingslayer.quoting import command_line
 from kingslayer.stalls import stalls
 from kingslayer.unexpected import exceptions
 from kingslayer.verdict import Seconds, Summary, Verdict, merge
@@ -140,7 +141,7 @@ def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> V
 def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
     """Return the verdict of the checkers that were interrupted, or that had not begun."""
     names = ", ".join(checker.name for checker in checkers)
-    again = "the same command" if store is None else f"`kingslayer check {store}`"
+    again = "the same command" if store is None else f"`kingslayer check {command_line([store])}`"
     return Verdict(
         status="unknown", reasons=(f"interrupted before these checks were done: {names}; repeat them with {again}",)
     )

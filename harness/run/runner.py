@@ -38,6 +38,7 @@ from kingslayer.history import History, HistoryWarning
 from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.op import END, RUN, Call
 from kingslayer.protocols import Client
+from kingslayer.quoting import command_line
 from kingslayer.release import VERSION
 from kingslayer.verdict import Summary
 
@@ -312,7 +313,8 @@ def _store(result: Result, observer: Observer, has_report: bool) -> bool:
             with interruptible():
                 write_report(result.folder, result.history, result.summary)
     except KeyboardInterrupt:
-        observer.warn(f"stopped before the report was written; write it with `kingslayer report {path}`")
+        command = command_line(["kingslayer", "report", path])
+        observer.warn(f"stopped before the report was written; write it with `{command}`")
     except Exception as error:
         observer.warn(f"{path} is incomplete: {describe(error)}")
     else:

@@ -20,6 +20,7 @@ from kingslayer.format_version import UPGRADE, decoded, is_later, stamped, unsta
 from kingslayer.history import History, HistoryWarning
 from kingslayer.limits import cut
 from kingslayer.op import END, Op
+from kingslayer.quoting import file_name
 from kingslayer.release import VERSION
 from kingslayer.verdict import Summary
 
@@ -61,7 +62,7 @@ class RunFolder:
         try:
             while True:
                 started = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%f")[:-3]
-                path = store / name / started
+                path = store / file_name(name) / started
                 with contextlib.suppress(FileExistsError):
                     path.mkdir(parents=True)
                     break

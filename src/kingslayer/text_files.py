@@ -102,7 +102,8 @@ def name_of(path: Path) -> str:
 @contextlib.contextmanager
 def _opened(path: Path) -> Iterator[BinaryIO]:
     if path != STANDARD_INPUT:
-        with path.open("rb") as file:
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+            os.set_blocking(file.fileno(), True)  # only opening must not wait: a FIFO may never get a writer
             yield file
     elif sys.stdin is None or sys.stdin.isatty():
         raise _Refused("no pipe or file is connected to it", "give the name of a file")

@@ -23,6 +23,7 @@ from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 from kingslayer.errors import OpError, UsageError
+from kingslayer.quoting import command_line
 
 Step = Callable[[Values], Awaitable[object]]
 """Does the step for the node with these values. It raises OSError, with the reason, if the step did not succeed."""
@@ -81,7 +82,7 @@ def require_program(word: str, folder: Path, where: str) -> Path:
         hint = f"write ./{word}" if (folder / word).exists() else "install it, or give its path"
         raise UsageError(f"{where}: there is no program {word} on the PATH", hint)
     if (folder / word).is_file():
-        raise UsageError(f"{where}: {word} is not executable", f"run chmod +x {word}")
+        raise UsageError(f"{where}: {word} is not executable", f"run chmod +x {command_line([word])}")
     raise UsageError(f"{where}: there is no program {word}", f"build it; relative paths begin in {folder}")
 
 

@@ -14,9 +14,10 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.limits import cut
 from kingslayer.printable import visible
+from kingslayer.quoting import chat_line
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page
-from kingslayer.reports.words import amount
+from kingslayer.reports.words import amount, one_line
 
 JSON: Final = "results.json"
 HTML: Final = "results.html"
@@ -33,8 +34,8 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     """
     files = RunFolder(folder)
     files.write_json(JSON, results)
-    files.write("summary.txt", text(results, CHAT_ITEMS_MAX))
     files.write("summary.md", markdown(results, outcomes))
+    files.write("summary.txt", "".join(f"{chat_line(line)}\n" for line in _lines(results, CHAT_ITEMS_MAX)))
     files.write("junit.xml", junit(results, outcomes))
     files.write(HTML, html(results, outcomes))
 
@@ -49,6 +50,10 @@ def headline(results: Results) -> str:
 
 def text(results: Results, items_max: int | None = None) -> str:
     """Return the headline, and up to `items_max` lines of each sort."""
+    return "".join(f"{one_line(line)}\n" for line in _lines(results, items_max))
+
+
+def _lines(results: Results, items_max: int | None) -> list[str]:
     sorts = {
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
         "too few runs could be judged": results.untested,
@@ -60,7 +65,7 @@ def text(results: Results, items_max: int | None = None) -> str:
         lines += [f"{name}: {item}" for item in items[:items_max]]
         if more := len(items) - len(items[:items_max]):
             lines.append(f"{name}: {more} more")
-    return visible("\n".join(lines)) + "\n"
+    return lines
 
 
 def _state(results: Results, outcome: Outcome) -> str:

@@ -2,6 +2,8 @@
 
 import io
 import json
+import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -10,19 +12,27 @@ from random import Random
 
 import pytest
 
-from kingslayer import progress
+from kingslayer import limits, progress
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.config import OPTIONS
 from kingslayer.coordinator.machine.tasks import Tasks
+from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.errors import HistoryError, UsageError
+from kingslayer.harness.batch.night import formats
+from kingslayer.harness.batch.night.known import Known, add_known, read_known
+from kingslayer.harness.batch.night.plan import Night, read_toml
+from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.check import check, export
+from kingslayer.harness.maelstrom import processes
 from kingslayer.harness.signals import deadline
 from kingslayer.history import History
-from kingslayer.limits import STEPS_MAX
 from kingslayer.nemesis.schedule import file, language, overlap
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.reports.text import explain
+from kingslayer.team import board, leader_state
 from kingslayer.terminal import say
 from kingslayer.verdict import Verdict
+from tests.source import ROOT
 
 NODES = ["n1", "n2", "n3"]
 SETTINGS = Path(__file__).parents[2] / "data" / "settings"
@@ -33,6 +43,54 @@ def history(folder, *events):
     maps = ({"index": at, "time": at} | dict(zip(names, event, strict=True)) for at, event in enumerate(events))
     (folder / "history.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in maps))
     return folder / "history.jsonl"
+
+
+def test_the_table_of_limits_is_the_codes():
+    """docs/reference.md states each limit with the number that the code holds."""
+    sizes = {
+        "history file": limits.HISTORY_BYTES_MAX,
+        "line or value": limits.EVENT_BYTES_MAX,
+        "schedule, night": limits.SETTINGS_BYTES_MAX,
+        "line of a Maelstrom": processes.LINE_BYTES_MAX,
+        "messages that wait": limits.WAITING_BYTES_MAX,
+        "coordinator: head": http.HEAD_BYTES_MAX,
+        "coordinator: body": http.BODY_BYTES_MAX,
+        "coordinator: key": requests.KEY_BYTES_MAX,
+    }
+    counts = {
+        "levels": limits.DEPTH_MAX,
+        "digits": limits.DIGITS_MAX,
+        "steps": limits.STEPS_MAX,
+        "faults": limits.ACTIVE_FAULTS_MAX,
+        "seconds": limits.RUN_S_MAX,
+        "nodes": OPTIONS["nodes"].most,
+        "clients": OPTIONS["concurrency"].most,
+        "weight": language.WEIGHT_MAX,
+        "coordinator: parts": transaction_api.PARTS_MAX,
+        "team: bytes": board.PAYLOAD_BYTES_MAX,
+        "team: characters": leader_state.NOTES_CHARS_MAX,
+    }
+    section = (ROOT / "docs" / "reference.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| (.*) \| (\d.*) \|$", section, re.MULTILINE)
+    stated = {next(name for name in sizes | counts if what.startswith(name)): limit for what, limit in rows}
+    in_code = {name: limits.size_in_words(size) for name, size in sizes.items()}
+    assert stated == in_code | {name: f"{count:,}" for name, count in counts.items()}
+
+
+def test_a_night_and_its_known_findings_are_read_as_windows_saves_them(tmp_path):
+    """A night may be UTF-16, and triage adds any text to a file with a byte-order mark."""
+    assert read_toml(SETTINGS / "night-utf16.toml", Night).minutes == 30
+    path = Path(shutil.copy(SETTINGS / "known-with-bom.toml", tmp_path))
+    add_known(path, known := Known("own:Own", "1.0\u00a0beta\x1b", "stale read"))
+    assert [each.key for each in read_known(path)] == [("etcd", "3.5.1", "missed change"), known.key]
+
+
+def test_the_chat_text_of_a_night_calls_nobody(tmp_path):
+    """Text from a version stays in its line of summary.txt, and is no mention."""
+    nothing = dict.fromkeys(Results.__struct_fields__, ()) | {"minutes": 1.0, "verdicts": {}, "known_file": ""}
+    formats.write(tmp_path, Results(**nothing | {"untested": ["own 1\n@here <!channel>"]}), [])
+    text = (tmp_path / "summary.txt").read_text()
+    assert (text.count("\n"), "@" in text, "<" in text) == (2, False, False)
 
 
 def test_settings_are_read_as_windows_saves_them():
@@ -53,7 +111,7 @@ def test_steps_are_compared_only_with_those_that_overlap(tmp_path, monkeypatch):
     compared, compare = [], overlap.conflict_of_steps
     monkeypatch.setattr(overlap, "conflict_of_steps", lambda *steps: compared.append(steps) or compare(*steps))
     steps = [{"fault": at, "kind": "kill", "start_s": at, "stop_s": at + 0.5} for at in range(300)]
-    steps = [step | {"params": {"nodes": ["n1"]}} for step in (*steps, steps[-1] | {"fault": 300})]
+    steps = [step | {"params": {"target": "one", "nodes": ["n1"]}} for step in (*steps, steps[-1] | {"fault": 300})]
     (tmp_path / "schedule.json").write_text(json.dumps({"steps": steps}))
     with pytest.raises(UsageError, match=r"fault 300 \(kill\) starts before fault 299"):
         file.load(tmp_path / "schedule.json", NODES)
@@ -62,9 +120,9 @@ def test_steps_are_compared_only_with_those_that_overlap(tmp_path, monkeypatch):
 
 def test_too_many_faults_and_too_late_ones_are_refused(tmp_path):
     """Nothing is planned past the limits on steps and on time."""
-    with pytest.raises(UsageError, match=f"the limit is {STEPS_MAX:,}"):
+    with pytest.raises(UsageError, match=f"the limit is {limits.STEPS_MAX:,}"):
         plan([Phase(0.0, 1e9, 6.0, {"kill": 1})], [], NODES, Random(1))
-    step = {"fault": 0, "kind": "kill", "start_s": 1, "stop_s": 1e18, "params": {"nodes": ["n1"]}}
+    step = {"fault": 0, "kind": "kill", "start_s": 1, "stop_s": 1e18, "params": {"target": "one", "nodes": ["n1"]}}
     (tmp_path / "schedule.json").write_text(json.dumps({"steps": [step]}))
     with pytest.raises(UsageError, match=r"it ends at 1e\+18 s"):
         file.load(tmp_path / "schedule.json", NODES)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.config import RunConfig, RunRecord
-from kingslayer.errors import ClusterError, HistoryError, UsageError
+from kingslayer.errors import ClusterError, HistoryError
 from kingslayer.harness.check import load
 from kingslayer.harness.run.store import HISTORY, REPORT, RUN, VERDICT, RunFolder
 from kingslayer.verdict import Summary
@@ -124,8 +124,14 @@ def test_a_link_in_place_of_a_new_file_is_replaced(tmp_path: Path) -> None:
     assert ((folder.path / REPORT).read_text(), (tmp_path / "other").read_text()) == ("new", "whole")
 
 
-def test_a_fifo_is_no_history(tmp_path: Path) -> None:
-    """A file is read more than once to find its format, which a pipe cannot offer."""
+def test_a_fifo_without_a_writer_is_empty(tmp_path: Path) -> None:
+    """A pipe is read like a file, but nothing waits for a writer that may never come."""
     os.mkfifo(tmp_path / "history")
-    with pytest.raises(UsageError, match="not a regular file"):
+    with pytest.raises(HistoryError, match="no event in it"):
         load(tmp_path / "history", lambda text: None, "auto")
+
+
+def test_a_version_does_not_lead_out_of_the_store(tmp_path: Path) -> None:
+    """A run lies two levels below the store, whatever its name has in it."""
+    for name in ("Own-feature/fast-register", "Own-x/../../outside-register", ".."):
+        assert RunFolder.create(tmp_path, name).path.resolve().parent.parent == tmp_path.resolve()

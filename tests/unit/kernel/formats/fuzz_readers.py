@@ -1,0 +1,83 @@
+"""Fuzzes one reader of histories with atheris: `python -m tests.unit.kernel.formats.fuzz_readers edn 600`.
+
+Any input must be refused with a HistoryError that names the file, or become a history whose export reads back as the
+same operations. An input that breaks this is saved in build/fuzz/. test_any_history.py holds the same in CI.
+"""
+
+import sys
+import tempfile
+import warnings
+from pathlib import Path
+
+SEEDS = {
+    "edn": [
+        b'{:process 0, :type :invoke, :f :cas, :value [:k [1 2.5]], :time 1, :index 0, :more #{1 "a\\n" \\b}}\n'
+        b"{:process 0, :type :ok, :f :cas, :value [:k [1 2.5]], :time 2, :index 1, :error {1 10.5M, :a 1/2}}\n"
+        b"#jepsen.history.Op{:process :nemesis, :type :info, :f :kill, :value #:n{:a ##Inf}, :time 3, :index 2}",
+        b'[{:process "1" :f :txn :type :ok :value [[:r 1] [:append 2 7]] :start #inst "2025-01-01T00:00:00Z"\n'
+        b' :end #inst "2025-01-01T00:00:01.5Z"} #_ 1 ; comment\n]',
+        b'; kingslayer keyed\n{:process 0 :type :ok :f :read :value [":a" 99999999999999999999N]}',
+    ],
+    "json": [
+        b'{"index":0,"time":1,"process":0,"type":"invoke","f":"write","key":"k","value":[1,{"a":"\\u00e9"}]}\n'
+        b'{"index":1,"time":2,"process":0,"type":"fail","f":"write","key":"k","observed":1e3,"error":"no"}\n',
+        b'[{"process":0,"type":"invoke","f":"read","k":1,"ts":1},{"process":0,"type":"ok","f":"read","result":2}]',
+        b'{"Process":"3","f":"txn","type":"ok","call":0.5,"return":1.5,"input":[["r",1]],"output":[["r",1,null]]}',
+    ],
+    "csv": [
+        b'index,time,process,type,f,key,value\n0,10,0,invoke,cas,k,"[1,2]"\n1,20,0,ok,cas,k,"{1,2}"\n(2 rows)\n',
+        b"Title;;\r\n\r\nProcess;F;Start;End;Value;Type;note\r\n1;write;0,5;1,5;['a', None];OK;x\r\n;;;;;;\r\n",
+        b"process\ttype\tf\ttime\tvalue\n0\tinvoke\tread\t2025-01-01 10:00:00+01\t\\N\n",
+    ],
+}
+FORMATS = {"edn": "jepsen-edn", "json": "auto", "csv": "csv"}
+
+
+def hold(data, form, folder):
+    """Check that some bytes are a clear refusal, or a history that survives its export."""
+    from kingslayer.errors import HistoryError
+    from kingslayer.formats.detect import Choices, load, read
+    from kingslayer.formats.export import write_edn
+    from kingslayer.formats.text import Text
+    from kingslayer.history import HistoryWarning
+
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", HistoryWarning)
+        try:
+            history = read(Text("input", data), form, Choices(needs_real_time=False)).history
+            operations = _operations(history)
+            write_edn(history, folder / "export.edn")
+        except HistoryError as error:
+            if error.message.startswith("input") or "cannot be exported" in error.message:
+                return
+            raise
+    if operations:
+        assert _operations(load(folder / "export.edn").history) == operations
+
+
+def _operations(history):
+    from kingslayer.op import freeze
+
+    asked = ((each.invocation, each.outcome, each.answer and each.answer.value) for each in history.operations())
+    return {(op.process, op.f, freeze(op.key), outcome, freeze(answer)) for op, outcome, answer in asked}
+
+
+def main(reader, seconds="600"):
+    import atheris
+
+    with atheris.instrument_imports(include=["kingslayer"]):
+        import kingslayer.formats.detect
+        import kingslayer.formats.export
+        import kingslayer.formats.table  # noqa: F401
+    corpus = Path("build/fuzz") / reader
+    corpus.mkdir(parents=True, exist_ok=True)
+    for number, seed in enumerate(SEEDS[reader]):
+        (corpus / f"seed-{number}").write_bytes(seed)
+    flags = [f"-max_total_time={seconds}", "-timeout=60", "-max_len=2000", f"-artifact_prefix={corpus}-", str(corpus)]
+    with tempfile.TemporaryDirectory() as folder:
+        atheris.Setup([sys.argv[0], *flags], lambda data: hold(data, FORMATS[reader], Path(folder)))
+        atheris.Fuzz()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

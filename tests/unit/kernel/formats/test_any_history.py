@@ -1,0 +1,73 @@
+"""Any file gets a verdict or a clear refusal, and any history keeps its verdict through an export."""
+
+import json
+
+import pytest
+from hypothesis import Phase, example, given, settings
+from hypothesis import strategies as st
+
+from kingslayer.errors import HistoryError, UsageError
+from kingslayer.harness.check import check, export
+from tests.unit.kernel.formats.fuzz_readers import FORMATS, SEEDS, hold
+
+PIECES = [*'[]{}",;:#\\\n\t ', "nil", "null", "-1", "1e999", "9" * 20, "0.5", ":value", '"f"', "type", "\u00e9", "\0"]
+TRICKS = ["start partition", "x} {:process 7, :type :invoke, :f :read} ;", "", "1", "a/b", ":a", '"', "#1N", "'a", "\n"]
+TEXTS = st.sampled_from(TRICKS) | st.text(st.characters(codec="utf-8"), max_size=3)
+VALUES = st.recursive(
+    st.sampled_from([None, True, 1, 1.5, 2**70]) | TEXTS,
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(TEXTS, inner, max_size=2),
+    max_leaves=3,
+)
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("histories")
+
+
+@pytest.mark.parametrize("reader", SEEDS)
+@given(data=st.data())
+def test_a_changed_file_gets_a_verdict_or_a_refusal(folder, reader, data):
+    """Whatever is put into a file, no reader and no checker crashes."""
+    text = data.draw(st.sampled_from(SEEDS[reader]))
+    changes = st.tuples(st.integers(0, len(text)), st.integers(0, 4), st.sampled_from(PIECES))
+    for at, removed, piece in data.draw(st.lists(changes, max_size=2)):
+        text = text[:at] + piece.encode() + text[at + removed :]
+    hold(text, FORMATS[reader], folder)
+    (folder / "file").write_bytes(text)
+    warnings = []
+    try:
+        said = check(folder / "file", "cas-register", None, warnings.append)[0].verdict
+    except (HistoryError, UsageError) as error:
+        said = "refused" if str(folder / "file") in error.message and error.hint else error
+    assert said in ("valid", "invalid", "unknown", "refused")
+    assert not any("crashed" in warning for warning in warnings)
+
+
+@settings(max_examples=40, phases=[Phase.explicit, Phase.generate])
+@given(TEXTS, VALUES, VALUES, VALUES, st.booleans())
+@example(TRICKS[1], None, 1, 2, False)
+@example(":a", ":a", '":a"', ":a", True)
+def test_an_export_keeps_the_verdict_whatever_the_texts_are(folder, action, key, first, second, reads_first):
+    """No name, key or value adds an event to the export, or becomes equal to another one."""
+    done = [("write", first), ("write", second), ("read", first if reads_first else second)]
+    maps = [{"process": "nemesis", "type": "info", "f": action, "value": first}]
+    for f, value in done:
+        maps += [{"process": 0, "type": "invoke", "f": f, "key": key, "value": None if f == "read" else value}]
+        maps += [{"process": 0, "type": "ok", "f": f, "key": key, "value": value}]
+    path = folder / "history.jsonl"
+    path.write_text("".join(f"{json.dumps(each | {'index': at, 'time': at})}\n" for at, each in enumerate(maps)))
+    exported = export(path, "jepsen-edn", None, "auto", pytest.fail)
+    (before, own), (after, again) = (check(each, "register", None, pytest.fail) for each in (path, exported))
+    assert after.verdict == before.verdict
+    assert [(op.f, op.key, op.value) for op in again.events] == [(op.f, op.key, op.value) for op in own.events]
+
+
+def test_transactions_of_jepsen_keep_their_keywords(folder):
+    """The export of an EDN file has its keywords again, so that Elle and kingslayer both read it."""
+    done = ["[[:append :x 1]]", "[[:r :x [1 1]]]"]
+    lines = (f"{{:process 0 :type :{kind} :f :txn :value {each}}}" for each in done for kind in ("invoke", "ok"))
+    (folder / "elle.txt").write_text("\n".join(lines))
+    exported = export(folder / "elle.txt", "jepsen-edn", None, "auto", pytest.fail)
+    assert done[1] in exported.read_text()
+    assert check(exported, "list-append", None, pytest.fail)[0].verdict == "invalid"
