@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import types
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -48,7 +49,7 @@ class Command(NamedTuple):
 
 class _Answer(msgspec.Struct, forbid_unknown_fields=True):
     type: Literal["ok", "no", "fail", "not_leader", "info", "unsupported"]
-    value: Any = None
+    value: Any = msgspec.UNSET
     error: str | None = None
     observed: Any = msgspec.UNSET
     leader: str | None = None
@@ -74,6 +75,11 @@ class _Process(asyncio.SubprocessProtocol):
         self._answered = asyncio.Event()
         self._broken: Exception | None = None
         self.life = asyncio.create_task(self._live())
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the program has ended, or is being killed."""
+        return self._over.is_set()
 
     async def answer(self) -> _Answer:
         """Wait for the answer to the last request.
@@ -181,28 +187,24 @@ class _Process(asyncio.SubprocessProtocol):
                 await self._exited.wait()
 
 
-class Starting(dict[bytes, list[_Process]]):
-    """Programs whose client gave up while they were starting, by their request `open`.
+class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
+    """Programs that have not connected yet when their client gave up, by their request `open`.
 
-    The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work.
+    The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work, and
+    the clients of a dead node would start processes all the time.
     """
 
     def leave(self, request: bytes, process: _Process) -> None:
         """Keep a program for OPEN_S."""
-
-        def expire() -> None:
-            if process in self[request]:
-                self[request].remove(process)
-                process.end()
-
-        self.setdefault(request, []).append(process)
-        asyncio.get_running_loop().call_later(OPEN_S, expire)
+        self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.end)))
 
     def take(self, request: bytes) -> _Process | None:
         """Return a program that has got this request, if there is one."""
         waiting = self.get(request, [])
         while waiting:
-            if not (process := waiting.pop(0)).life.done():
+            process, expiry = waiting.pop(0)
+            expiry.cancel()
+            if not process.is_over:
                 return process
         return None
 
@@ -228,16 +230,20 @@ class ProgramChannel:
     async def open(self) -> None:
         """Start the program, and let it connect."""
         request = self._line("open", self._node)
-        self._process = process = self._starting.take(request) or _Process(self._command, request)
+        taken = self._starting.take(request)
+        process = taken or _Process(self._command, request)
         try:
             answer = await process.answer()
-        except asyncio.CancelledError:
-            self._process = None
-            self._starting.leave(request, process)
-            raise
-        if answer.type == "unsupported":
-            raise ContractError(f"{self.source} does not support the facet {self._facet}", "remove it from facets")
-        _result(answer)
+            if taken and answer.type != "ok":
+                answer = await process.ask(request)
+            _result(answer)
+            self._process = process
+        except Unsupported:
+            what = f"{self.source} does not support the facet {self._facet}"
+            raise ContractError(what, "remove it from facets") from None
+        finally:
+            if self._process is None:
+                self._starting.leave(request, process)
 
     async def close(self) -> None:
         """Kill the program. It must not say goodbye: that could release a lock behind the history's back."""
@@ -248,7 +254,12 @@ class ProgramChannel:
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """See Channel."""
-        return await self.call(method.name, arguments)
+        value = await self.call(method.name, arguments)
+        is_missing = value is msgspec.UNSET
+        if (is_missing and method.may_be_none) or (value is False and method.returns is types.NoneType):
+            what = f"{self.source} answered {method.name} with ok and {'no value' if is_missing else 'the value false'}"
+            raise ContractError(what, 'answer {"type": "no"} for a missing key, or for a comparison that failed')
+        return None if is_missing else value
 
     async def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
         """See Channel. The program is asked for the items, so it needs no thread, and answers each line with one."""
@@ -263,7 +274,7 @@ class ProgramChannel:
                 await asyncio.sleep(NEXT_S / 4)  # the program need not wait
 
     async def call(self, name: str, arguments: Arguments) -> Any:
-        """Send one request, and return the value of its answer. It raises what `ask` does."""
+        """Send one request, and return the value of its answer, or msgspec.UNSET. It raises what `ask` does."""
         if self._process is None:
             raise Definite("the client is not open")
         return _result(await self._process.ask(self._line(name, arguments)))

@@ -132,7 +132,7 @@ class Status:
             said = await channel.call("status", {})
             if not isinstance(said, dict):
                 raise ContractError(
-                    f"{channel.source}: the status is {shown(said)}", "answer with role, term and leader"
+                    f"{channel.source}: the status is {shown(said or None)}", "answer with role, term and leader"
                 )
             self._idle.setdefault(node.name, channel)
             return said

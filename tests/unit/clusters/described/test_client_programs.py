@@ -68,6 +68,7 @@ def living(folder: Path) -> list[str]:
         ({"type": "not_leader", "leader": "n2:1"}, NotLeader, {"leader": "n2:1"}),
         ({"type": "info"}, Indefinite, {}),
         ({"type": "unsupported"}, ContractError, {}),
+        ({"type": "ok", "value": False}, ContractError, {}),
     ],
 )
 def test_each_answer_has_its_outcome(answer, kind, members, tmp_path):
@@ -75,6 +76,26 @@ def test_each_answer_has_its_outcome(answer, kind, members, tmp_path):
     with pytest.raises(kind) as raised:
         converse(tmp_path, "register", lambda client: client.cas("k", 1, 2), answer)
     assert members.items() <= vars(raised.value).items()
+
+
+def test_a_read_without_a_value_is_no_missing_key(tmp_path):
+    """A program that forgets the value is at fault itself. As None, the answer would accuse the server."""
+    with pytest.raises(ContractError, match="answered read with ok and no value"):
+        converse(tmp_path, "register", lambda client: client.read("k"), OK)
+
+
+def test_a_failed_open_is_sent_again(tmp_path):
+    """The clients of a dead node share one process, and do not start one for each try."""
+    (tmp_path / "answers").write_text('{"type": "fail"}\n{"type": "ok"}\n')
+
+    async def main():
+        make = factory(tmp_path, "register", PREPARED)
+        with pytest.raises(Definite):
+            await make(NODES[0], {}).open()
+        await (client := make(NODES[0], {})).open()
+        await client.close()
+
+    asyncio.run(main())
 
 
 def test_arguments_and_results_have_their_types(tmp_path):
