@@ -28,7 +28,8 @@ class Node:
         async for line in lines:
             message = json.loads(line)
             if "in_reply_to" in message["body"]:
-                self.replies.pop(message["body"]["in_reply_to"]).set_result(message["body"])
+                if reply := self.replies.pop(message["body"]["in_reply_to"], None):  # or it was asked before a kill
+                    reply.set_result(message["body"])
             else:
                 self.spawn(self.reply(message["src"], message["body"]))
 

@@ -20,7 +20,7 @@ from kingslayer.reports.faults import evidence_text, params_text
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.lanes import Lane, lanes
 from kingslayer.reports.logs import Line, Logs, merge
-from kingslayer.reports.messages import figures
+from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
 from kingslayer.time_format import Clock
@@ -103,6 +103,7 @@ class ReportData:
     latency_caption: str
     lanes: tuple[Lane, ...]
     clocks: tuple[Offsets, ...]
+    messages: Diagram | None
     terms: tuple[Term, ...]
     faults: tuple[FaultView, ...]
     faults_text: str
@@ -143,6 +144,7 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         latency_caption=_latency_caption(plots),
         lanes=lanes(plotted, nodes, faults_of(plotted)),
         clocks=offsets(plotted, nodes, round(plots.duration_s * words.NS)),
+        messages=draw_messages(summary.statistics.first_messages if summary.statistics else ()),
         terms=terms(history),
         faults=tuple(_fault(fault, tints, nodes, measured=bool(history.faults)) for fault in injected),
         faults_text=text.faults(summary, history),

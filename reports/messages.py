@@ -1,7 +1,8 @@
-"""Messages in a report: the diagram of an anomaly as plain data, and the figures of a run in words."""
+"""Messages in a report: a diagram as plain data, and the figures of a run in words."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -13,6 +14,7 @@ COLUMN: Final = 88
 LEFT: Final = 120
 LABEL_CHARS: Final = 64
 LABEL_WIDTH: Final = 480
+TYPES_SHOWN: Final = 12
 
 
 class Arrow(NamedTuple):
@@ -46,7 +48,7 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
     if not messages:
         return None
     names = dict.fromkeys(name for each in messages for name in (each.sender, each.receiver))
-    ordered = sorted(names, key=lambda name: (not name.startswith("process "), len(name), name))
+    ordered = sorted(names, key=lambda name: (not re.match(r"process |c\d+$", name), len(name), name))
     columns = {name: LEFT + COLUMN * at for at, name in enumerate(ordered)}
     arrows = []
     for row, each in enumerate(messages):
@@ -63,8 +65,10 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
 def figures(found: Statistics) -> list[tuple[str, str, str]]:
     """Return the figures of a run as (name, number, note)."""
     latencies = {"latency": found.latencies_ms, "stable latency": found.stable_latencies_ms}
+    types = [f"{words.cut(name, 30)} {count:,}" for name, count in found.messages_by_type.items()]
     return [
         ("messages", f"{found.messages:,}", f"{found.server_messages:,} of servers, {found.lost_messages:,} lost"),
+        *([("message types", str(len(types)), ", ".join(types[:TYPES_SHOWN]))] if types else []),
         ("msgs-per-op", f"{found.server_msgs_per_op:.2f}", f"of servers; {found.msgs_per_op:.2f} with clients"),
         ("availability", f"{found.ok_fraction:.5g}", "share of ok operations"),
         *(

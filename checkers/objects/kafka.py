@@ -142,8 +142,10 @@ class _Log:
     def findings(self) -> Iterator[Finding]:
         by_offset: dict[int, _Entry] = {}
         by_message: dict[Any, _Entry] = {}
+        distinct: dict[tuple[int, Any], _Entry] = {}  # polls may show one wrong entry thousands of times
         for entry in (*self.confirmed, *(entry for _, entries in self._polls for entry in entries)):
-            message = freeze(entry.message)
+            distinct.setdefault((entry.offset, freeze(entry.message)), entry)
+        for (_, message), entry in distinct.items():
             if freeze((other := by_offset.setdefault(entry.offset, entry)).message) != message:
                 yield Finding("offset given twice", f"{other}, but {entry}", events_of(other.op, entry.op))
             if (other := by_message.setdefault(message, entry)).offset != entry.offset:

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kingslayer.errors import Definite, Indefinite
-from kingslayer.harness.maelstrom.network import Body, Network, Packet
+from kingslayer.harness.maelstrom.network import HEADER, Body, Network, Packet
 from kingslayer.harness.maelstrom.processes import SHOWN_CHARS, malformed
 from kingslayer.op import Call
 from kingslayer.reports.words import cut
@@ -47,9 +47,12 @@ class Complaints:
 
     def add(self, packet: Packet, expected: str) -> str:
         """Note that a message is not as expected, and return the sentence that says so."""
-        sentence = malformed(packet.sender, packet.line, bytes(packet.message.body), expected)
-        if expected not in self.sentences:
-            self.sentences[expected] = sentence
+        return self.remark(expected, malformed(packet.sender, packet.line, bytes(packet.message.body), expected))
+
+    def remark(self, kind: str, sentence: str) -> str:
+        """Note a sentence unless there is one of this kind, and return it."""
+        if kind not in self.sentences:
+            self.sentences[kind] = sentence
             self._warn(sentence)
         return sentence
 
@@ -64,7 +67,7 @@ class Connection:
         self._reply: asyncio.Future[tuple[Packet, Body]] = asyncio.Future()
 
     async def ask(self, request: Body, field: Field | None = None) -> Any:
-        """Send a request, wait for its reply, and return the value of `field`. Other members do not matter.
+        """Send a request, wait for its reply, and return the value of `field`. Other members get a warning.
 
         Raises:
             Refused: the reply is a definite error.
@@ -73,12 +76,15 @@ class Connection:
         self._msg_id += 1
         self._reply = asyncio.Future()
         self._network.send(self.name, self._node, request | {"msg_id": self._msg_id})
-        _, body = await self._reply
+        packet, body = await self._reply
         if body.get("type") == "error":
             error = cut(f"error {body.get('code')}: {body.get('text', 'no text')}", SHOWN_CHARS)
             raise Refused(error, body["code"]) if body.get("code") in DEFINITE else Indefinite(error)
         if body.get("type") != f"{request['type']}_ok":
             raise self.malformed(f'the type "{request["type"]}_ok" or "error"')
+        if request["type"] != "init" and (extra := body.keys() - {*HEADER, field and field.name}):
+            what = f'the reply {body["type"]} of node {packet.sender} has the member "{cut(min(extra), 40)}"'
+            self._complaints.remark(body["type"], f"{what}; Maelstrom refuses replies with additional members")
         if field is None:
             return None
         try:

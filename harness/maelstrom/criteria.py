@@ -12,6 +12,9 @@ from kingslayer.harness.run.judge import Criteria
 
 
 def criteria(record: RunRecord) -> Criteria:
-    """Return the checkers of a run's workload. Maelstrom's tutorial has runs with ten requests, or none: they pass."""
+    """Return the checkers of a run's workload.
+
+    As in Maelstrom, each kind of operation must succeed once, and few requests suffice: its tutorial has runs with ten.
+    """
     min_ok = min(OK_MIN, math.ceil(record.config.rate * record.config.time_limit_s / 3))
-    return Criteria(lambda: checkers_for(Options.parse({"bin": ""} | record.settings)), Stats(min_ok=min_ok))
+    return Criteria(lambda: checkers_for(Options.parse({"bin": ""} | record.settings)), Stats(min_ok=min_ok, often=1))

@@ -7,19 +7,25 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
+from collections import Counter
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any, BinaryIO, Final
 
 import msgspec
 
-from kingslayer.errors import ClusterError
+from kingslayer.errors import ClusterError, ContractError
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.limits import WAITING_BYTES_MAX, size_in_words
 from kingslayer.nemesis.grudge import Grudge
 
 JOURNAL_BYTES_MAX: Final = 256 << 20
 """Beyond this size, the journal gets only the messages of clients."""
+
+TYPES_MAX: Final = 100
+"""So many types of messages are counted each by itself."""
 
 _SPREADS: Final[Mapping[str, Callable[[Random], float]]] = {
     "constant": lambda random: 1.0,
@@ -29,6 +35,8 @@ _SPREADS: Final[Mapping[str, Callable[[Random], float]]] = {
 """Distributions with the mean 1."""
 
 Body = dict[str, Any]
+HEADER: Final = ("type", "msg_id", "in_reply_to")
+"""The members that any body may have."""
 
 _encode = msgspec.json.Encoder().encode
 
@@ -74,6 +82,7 @@ class Network:
         receivers: by address, the function that takes its messages.
         cut: the present partition.
         sent, sent_by_servers, lost: numbers of messages so far.
+        sent_by_type: the same by the `type` of the body.
     """
 
     def __init__(
@@ -89,6 +98,11 @@ class Network:
         self._loop = asyncio.get_running_loop()
         self._journal_bytes = 0
         self._is_open = True
+        self.sent_by_type: Counter[str] = Counter()
+        self._unread_bytes: dict[str, int] = {}
+        self._waiting_bytes = 0
+        self._connected_ns: dict[str, float] = {}
+        self._starting: dict[str, str] = {}
 
     def add_client(self, receive: Callable[[Packet], None]) -> str:
         """Return the address of a new client. It stays valid, because a node may answer late."""
@@ -99,20 +113,53 @@ class Network:
 
     def send(self, src: str, dest: str, body: Body, sender: str = "", line: int = 0) -> None:
         """Send a message from one address to another one. For `sender` and `line`, see Packet."""
+        if not self._is_open:
+            return
         options = self._options
         packet = Packet(Envelope(self.sent, src, dest, msgspec.Raw(_encode(body))), sender or src, line, self._now_ns())
         of_servers = src not in self._clients and dest not in self._clients
         self.sent += 1
         self.sent_by_servers += of_servers
+        kind = body.get("type")
+        is_counted = isinstance(kind, str) and (kind in self.sent_by_type or len(self.sent_by_type) < TYPES_MAX)
+        self.sent_by_type[str(kind) if is_counted else "others"] += 1
         if options.log_net_send:
             self._log(f"send {_encode(packet.message).decode()}")
         if options.loss and src != dest and {src, dest} <= self._nodes:
             packet.lost = self._random.random() < options.loss
         if of_servers and options.latency:
             delay_s = options.latency / 1000 * _SPREADS[options.latency_dist](self._random)
-            self._loop.call_later(delay_s, self._arrive, packet, of_servers)
+            self._wait(len(packet.message.body))
+            self._loop.call_later(delay_s, self._arrive_late, packet)
         else:
             self._arrive(packet, of_servers)
+
+    def set_unread(self, node: str, count: int) -> None:
+        """Note how many bytes a node has not yet read."""
+        more, self._unread_bytes[node] = count - self._unread_bytes.get(node, 0), count
+        self._wait(more)
+
+    def _wait(self, more_bytes: int) -> None:
+        """Count messages that wait in this process, and end the run before they fill its memory."""
+        self._waiting_bytes += more_bytes
+        if self._waiting_bytes > WAITING_BYTES_MAX and self._is_open:
+            self.close()
+            node, count = max(self._unread_bytes.items(), key=lambda each: each[1], default=("", 0))
+            where = f"for node {node} to read them" if 2 * count > self._waiting_bytes else "in the network"
+            what = f"the nodes flood each other: more than {size_in_words(WAITING_BYTES_MAX)} of messages wait {where}"
+            self._stop.fail(ContractError(what, "keep reading stdin, and send fewer or smaller messages"))
+
+    def disconnect(self, node: str) -> None:
+        """Drop all messages to a node, because it is dead."""
+        self._connected_ns[node] = math.inf
+
+    def reconnect(self, node: str, client: str) -> None:
+        """Deliver what is sent to a node from now on. Until `admit_clients`, only this one client reaches it."""
+        self._connected_ns[node], self._starting[node] = self._now_ns(), client
+
+    def admit_clients(self, node: str) -> None:
+        """Let all clients reach a node again."""
+        del self._starting[node]
 
     def blocked_links(self) -> set[tuple[str, str]]:
         """Return the links between nodes that drop all messages now, as (src, dest)."""
@@ -125,12 +172,22 @@ class Network:
     def _blocks(self, src: str, dest: str) -> bool:
         return src in self.cut.get(dest, ())
 
+    def _misses(self, packet: Packet) -> bool:
+        """Return whether a message was meant for an earlier process of its node, or comes before the node's setup."""
+        src, dest = packet.sender, packet.message.dest
+        too_early = src in self._clients and self._starting.get(dest, src) != src
+        return too_early or packet.sent_ns < self._connected_ns.get(dest, 0)
+
+    def _arrive_late(self, packet: Packet) -> None:
+        self._wait(-len(packet.message.body))
+        self._arrive(packet, of_servers=True)
+
     def _arrive(self, packet: Packet, of_servers: bool) -> None:
         if not self._is_open:
             return
         message = packet.message
         packet.arrived_ns = self._now_ns()
-        packet.lost |= self._blocks(message.src, message.dest)
+        packet.lost |= self._blocks(message.src, message.dest) or self._misses(packet)
         if self._journal_bytes < JOURNAL_BYTES_MAX or not of_servers:
             try:
                 self._journal_bytes += self._journal.write(_encode(packet) + b"\n")

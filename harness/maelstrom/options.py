@@ -13,12 +13,14 @@ from msgspec import Meta
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
+from kingslayer.option import split_names
 from kingslayer.quoting import command_line
 
 SYSTEM: Final = "maelstrom"
 """The `system` in the configuration of such a run."""
+FAULTS: Final = ("partition", "kill", "pause")
 
-Count = Annotated[int, Meta(ge=1, le=1_000_000)]
+Count = Annotated[int, Meta(ge=1)]
 Amount = Annotated[float, Meta(ge=0, le=1_000_000)]
 Seconds = Annotated[float, Meta(ge=0.1, le=1_000_000)]
 Share = Annotated[float, Meta(ge=0, le=1)]
@@ -42,7 +44,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     latency: Amount = 0.0
     latency_dist: Literal["constant", "uniform", "exponential"] = "constant"
     loss: Share = 0.0
-    nemesis: Literal["none", "partition"] = "none"
+    nemesis: str = "none"
     nemesis_interval: Seconds = 10.0
     availability: Share = 0.0
     consistency_models: str = "strict-serializable"
@@ -56,6 +58,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     seed: int
 
     def __post_init__(self) -> None:
+        if not {*split_names(self.nemesis)} <= {*FAULTS}:
+            raise UsageError(f"--nemesis {self.nemesis} is not possible", f"choose among {', '.join(FAULTS)}, or none")
         names = self.names
         if len({*names}) < len(names) or not all(re.fullmatch(r"(?!c\d+$)\w+", name) for name in names):
             raise UsageError(f"--nodes {self.nodes} is not possible", "give different names, such as n1,n2,n3")
@@ -111,7 +115,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             nodes=len(self.names),
             backend="pipes",
             workload=self.workload,
-            nemesis=() if self.nemesis == "none" else (self.nemesis,),
+            nemesis=split_names(self.nemesis),
             time_limit_s=self.time_limit,
             concurrency=self.clients,
             rate=self.rate,

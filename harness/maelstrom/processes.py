@@ -8,11 +8,12 @@ import os
 import re
 import shutil
 import signal
-from collections.abc import AsyncIterator, Callable, Container
-from contextlib import ExitStack, asynccontextmanager, suppress
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
-from typing import BinaryIO, Final, cast
+from typing import BinaryIO, Final, Self, cast
 
 import msgspec
 
@@ -30,8 +31,8 @@ SHOWN_CHARS: Final = 200
 LAST_OUTPUT_S: Final = 0.2
 """The end of a node is reported so much later: its last output may show the cause."""
 
-GUARD: Final = ("/bin/sh", "-c", "read line; kill -9 0")
-"""Leads the process group of all nodes. If the harness is killed, its input closes, and it kills the group."""
+GUARD: Final = ("/bin/sh", "-c", "trap '' HUP; read line; kill -9 0")
+"""Leads the process group of one node. If the harness is killed, its input closes, and it kills the group."""
 
 
 class _Line(msgspec.Struct, gc=False):
@@ -133,6 +134,15 @@ class _Node(asyncio.SubprocessProtocol):
         if not self._stdin.is_closing():
             self._stdin.abort()
         self._process.close()
+        self._network.set_unread(self._name, 0)
+
+    def state(self) -> str:
+        """Return "running", "paused" or "dead", as the operating system sees the process."""
+        with suppress(OSError):
+            if not self._exited.is_set():
+                letter = Path(f"/proc/{self._process.get_pid()}/stat").read_text().rpartition(") ")[2][0]
+                return {"T": "paused", "Z": "dead"}.get(letter, "running")
+        return "dead"
 
     def _send(self, line: bytes) -> None:
         self._lines += 1
@@ -174,6 +184,7 @@ class _Node(asyncio.SubprocessProtocol):
         if not self._stdin.is_closing():
             self._stdin.write(bytes(self._input))
         self._input.clear()
+        self._network.set_unread(self._name, self._stdin.get_write_buffer_size())
 
     def _report_exit(self) -> None:
         if self._is_needed and (code := self._process.get_returncode()) is not None:
@@ -185,11 +196,8 @@ class _Node(asyncio.SubprocessProtocol):
             self._stop.fail(ContractError(message, f"{hint}its log is {self._log.name}"))
 
 
-@asynccontextmanager
-async def running_nodes(
-    options: Options, network: Network, folder: RunFolder, show: Callable[[str], None], stop: Stop
-) -> AsyncIterator[None]:
-    """Run the nodes inside the block. Then kill them, and all processes that they started.
+class Processes:
+    """The processes of all nodes. The end of the `async with` block kills them, and all processes that they started.
 
     Args:
         options: name the program and the nodes.
@@ -197,27 +205,64 @@ async def running_nodes(
         folder: gets their logs.
         show: gets the lines of --log-stderr.
         stop: gets the failure of a node.
-
-    Raises:
-        UsageError: the program does not start.
     """
-    program, start = find_program(options.bin), asyncio.get_running_loop().subprocess_exec
-    nodes: list[_Node] = []
-    with Popen(GUARD, stdin=PIPE, stdout=DEVNULL, process_group=0) as guard, ExitStack() as logs:  # noqa: S603
+
+    def __init__(
+        self, options: Options, network: Network, folder: RunFolder, show: Callable[[str], None], stop: Stop
+    ) -> None:
+        self.names = options.names
+        self._options, self._network, self._folder, self._show, self._stop = options, network, folder, show, stop
+        self._logs: dict[str, BinaryIO] = {}
+        self._guards: dict[str, Popen[bytes]] = {}
+        self._nodes: dict[str, _Node] = {}
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
         try:
-            for name in options.names:
-                log = logs.enter_context(folder.write(f"{NODES}/{name}/stderr.log", b"").open("a+b", buffering=0))
-                make, stderr = partial(_Node, name, network, log, show, stop), PIPE if options.log_stderr else log
-                try:
-                    _, node = await start(make, program, *options.args, stderr=stderr, process_group=guard.pid)
-                except OSError as error:
-                    hint = "a script must begin with #! and an installed interpreter; a binary must fit this machine"
-                    hint = hint if error.errno in (errno.ENOENT, errno.ENOEXEC) else ""
-                    raise UsageError(f"--bin {options.bin} does not start: {error.strerror}", hint) from None
-                nodes.append(node)
-            yield
+            await self.kill([*self._guards])
         finally:
-            for node in nodes:
-                node.release()
-            os.killpg(guard.pid, signal.SIGKILL)
-            await asyncio.gather(*(node.close() for node in nodes))
+            for log in self._logs.values():
+                log.close()
+
+    async def start(self, name: str) -> None:
+        """Start the process of a node.
+
+        Raises:
+            UsageError: the program does not start.
+        """
+        options = self._options
+        if name not in self._logs:
+            self._logs[name] = self._folder.write(f"{NODES}/{name}/stderr.log", b"").open("a+b", buffering=0)
+        guard = self._guards[name] = Popen(GUARD, stdin=PIPE, stdout=DEVNULL, process_group=0)  # noqa: S603
+        make = partial(_Node, name, self._network, self._logs[name], self._show, self._stop)
+        stderr = PIPE if options.log_stderr else self._logs[name]
+        try:
+            _, self._nodes[name] = await asyncio.get_running_loop().subprocess_exec(
+                make, find_program(options.bin), *options.args, stderr=stderr, process_group=guard.pid
+            )
+        except OSError as error:
+            hint = "a script must begin with #! and an installed interpreter; a binary must fit this machine"
+            hint = hint if error.errno in (errno.ENOENT, errno.ENOEXEC) else ""
+            raise UsageError(f"--bin {options.bin} does not start: {error.strerror}", hint) from None
+
+    def signal(self, name: str, number: int) -> None:
+        """Send a signal to a node and its children. Its guard goes on."""
+        os.killpg(self._guards[name].pid, number)
+        self._guards[name].send_signal(signal.SIGCONT)
+
+    async def kill(self, names: Iterable[str]) -> None:
+        """Kill nodes and their children."""
+        nodes = []
+        for name in names:
+            with self._guards.pop(name) as guard:
+                if node := self._nodes.get(name):
+                    node.release()
+                    nodes.append(node)
+                os.killpg(guard.pid, signal.SIGKILL)
+        await asyncio.gather(*(node.close() for node in nodes))
+
+    def state(self, name: str) -> str:
+        """Return "running", "paused" or "dead"."""
+        return self._nodes[name].state()

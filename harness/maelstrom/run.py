@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,16 +20,17 @@ from kingslayer.generator import Generator, clients, sleep, time_limit
 from kingslayer.generator.base import fork
 from kingslayer.harness.maelstrom.client import Client, Complaints, Connection
 from kingslayer.harness.maelstrom.criteria import criteria
+from kingslayer.harness.maelstrom.faults import Nemesis, plan_faults
 from kingslayer.harness.maelstrom.network import Body, Network, Packet
 from kingslayer.harness.maelstrom.options import Options
-from kingslayer.harness.maelstrom.partitions import Partitions, plan_partitions
-from kingslayer.harness.maelstrom.processes import find_program, running_nodes
+from kingslayer.harness.maelstrom.processes import Processes, find_program
+from kingslayer.harness.maelstrom.results import store_results
 from kingslayer.harness.maelstrom.services import Service, services
-from kingslayer.harness.maelstrom.statistics import statistics
-from kingslayer.harness.maelstrom.trace import messages_of
+from kingslayer.harness.maelstrom.statistics import statistics, storm
+from kingslayer.harness.maelstrom.trace import first_messages, messages_of
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.harness.run import store as files
-from kingslayer.harness.run.judge import Criteria
+from kingslayer.harness.run.judge import Criteria, stall_remarks
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run, Started, Subject, paced
 from kingslayer.harness.run.stalls import LOOK_S
@@ -44,6 +45,8 @@ JOURNAL: Final = "messages.jsonl"
 INIT_S: Final = 10.0
 """How long a node may take to answer `init`. Each further node adds a second, since all start on one machine."""
 FINAL_S: Final = 30.0
+_DASHES: Final = (*"\u2010\u2011\u2012\u2013\u2014\u2212", "-\u2013", "-\u2014")
+"""What word processors and web pages make of the hyphens of a flag."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,10 +68,12 @@ def run(options: Options, store: Path, observer: Observer) -> MaelstromResult:
 
     try:
         result = Run(_Programs(options), store, observer).complete(blocked_s=math.inf)
+        figures = result.summary.statistics
+        assert isinstance(figures, Statistics)
+        store_results(result, figures, store)
     except OSError as error:
         raise ClusterError(f"cannot do the run: {error}", "check the free space of --store, and `ulimit -n`") from error
-    assert isinstance(result.summary.statistics, Statistics)
-    return MaelstromResult(result.folder, result.history, result.summary, result.record, result.summary.statistics)
+    return MaelstromResult(result.folder, result.history, result.summary, result.record, figures)
 
 
 class _Programs(Subject):
@@ -78,9 +83,10 @@ class _Programs(Subject):
 
     def __init__(self, options: Options) -> None:
         self.config = options.config()
-        self.schedule = plan_partitions(self.config, options.names)
+        self.schedule = plan_faults(self.config, options.names)
         self._options = options
         self._workload = WORKLOADS[options.workload](options)
+        self._first_requests = [{"type": "init", "node_ids": options.names}, *filter(None, [self._workload.setup()])]
         checkers_for(options)  # report a wrong consistency model before anything is stored
 
     @asynccontextmanager
@@ -88,15 +94,24 @@ class _Programs(Subject):
         options, show = self._options, run.observer.phase
         self._folder, self._services = run.folder, services(fork(run.random))
         self._complaints = Complaints(run.observer.warn)
+        for word in options.args:
+            if word.startswith(_DASHES):
+                what = f"{word} begins with a typographic dash, so it is no flag, and goes to the nodes as an argument"
+                self._complaints.remark(word, f"{what}; type it as --{word.lstrip(''.join(_DASHES) + '-')}")
         with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
             self._network = network = Network(options, run.recorder.now_ns, journal, show, run.stop)
             network.receivers |= {name: partial(self._serve, each) for name, each in self._services.items()}
             show(f"starting {options.bin} as {', '.join(options.names)}")
             with closing(network):
-                async with running_nodes(options, network, run.folder, show, run.stop):
+                async with Processes(options, network, run.folder, show, run.stop) as processes:
+                    for name in options.names:
+                        await processes.start(name)
                     await interrupt.unless(run.stop, self._initialize())
-                    nodes = dict.fromkeys(options.names, "a local process")
-                    yield Started(nodes, Partitions(network, len(nodes)), settings=msgspec.to_builtins(options))
+                    nodes, faults = (
+                        dict.fromkeys(options.names, "a local process"),
+                        Nemesis(network, processes, self._rejoin),
+                    )
+                    yield Started(nodes, faults, settings=msgspec.to_builtins(options))
 
     def _serve(self, service: Service, packet: Packet) -> None:
         message = packet.message
@@ -108,26 +123,36 @@ class _Programs(Subject):
             self._complaints.add(packet, f"a request to {message.dest} of the type {' or '.join(service.types)}")
 
     async def _initialize(self) -> None:
-        names = self._options.names
-        await asyncio.gather(*(self._require(n, {"type": "init", "node_id": n, "node_ids": names}) for n in names))
-        if request := self._workload.setup():
-            await asyncio.gather(*(self._require(name, request) for name in names))
+        connections = {name: self._connect(name) for name in self._options.names}
+        for request in self._first_requests:
+            await asyncio.gather(*(self._require(each, name, request) for name, each in connections.items()))
 
-    async def _require(self, node: str, request: Body) -> None:
+    async def _rejoin(self, name: str) -> None:
+        """Initialize a node that was started again. Clients reach it only afterwards."""
+        connection = self._connect(name)
+        self._network.reconnect(name, connection.name)
+        for request in self._first_requests:
+            await self._require(connection, name, request)
+        self._network.admit_clients(name)
+
+    def _connect(self, node: str) -> Connection:
+        return Connection(self._network, node, self._complaints)
+
+    async def _require(self, connection: Connection, node: str, request: Body) -> None:
         """Send a request without which the test cannot begin."""
         kind, limit_s = request["type"], INIT_S + self.config.nodes - 1
         hint = f'print a reply with "{kind}_ok" and "in_reply_to", end the line, and flush stdout'
         hint += f"; the logs are in {self._folder.path / files.NODES}"
         try:
             async with asyncio.timeout(limit_s):
-                await Connection(self._network, node, self._complaints).ask(request)
+                await connection.ask(request | {"node_id": node} if kind == "init" else request)
         except TimeoutError:
             raise ContractError(f'node {node} did not answer "{kind}" within {limit_s:g} s', hint) from None
         except OpError as error:
             raise ContractError(f'"{kind}" failed on {node}: {error}', hint) from None
 
     def client(self, node: str) -> Client:
-        return Client(Connection(self._network, node, self._complaints), self._workload.perform)
+        return Client(self._connect(node), self._workload.perform)
 
     def generator(self, run: Run) -> Generator:
         config = self.config
@@ -150,15 +175,26 @@ class _Programs(Subject):
         return criteria(record)._replace(remarks=[*self._complaints.sentences.values()])
 
     def explained(self, summary: Summary, history: History) -> Summary:
+        """Add the figures and the diagrams. A storm of messages explains a stall better than the machine does."""
+        figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
         firsts = {each.kind: each for each in reversed(summary.anomalies)}.values()
         with suppress(KeyboardInterrupt), interrupt.interruptible():  # the verdict stands without diagrams
             anomalies = (self._with_messages(each, history) if each in firsts else each for each in summary.anomalies)
             summary = replace(summary, anomalies=tuple(anomalies))
-        figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
+            if not summary.anomalies:
+                with self._journal() as journal:
+                    figures = replace(figures, first_messages=first_messages(history, journal))
+        stalled = stall_remarks(history)
+        if (stalled or summary.verdict != "valid") and (why := storm(figures)):
+            summary = replace(summary, reasons=(why, *(each for each in summary.reasons if each not in stalled)))
         return replace(summary, statistics=figures)
 
     def _with_messages(self, anomaly: Anomaly, history: History) -> Anomaly:
-        with self._folder.open(JOURNAL) as lines:
-            journal = map(msgspec.json.Decoder(Packet).decode, lines)
+        with self._journal() as journal:
             messages = messages_of(anomaly, history, journal, {*self._options.names}, self._services)
         return replace(anomaly, messages=messages)
+
+    @contextmanager
+    def _journal(self) -> Iterator[Iterator[Packet]]:
+        with self._folder.open(JOURNAL) as lines:
+            yield map(msgspec.json.Decoder(Packet).decode, lines)

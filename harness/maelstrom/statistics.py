@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from kingslayer.harness.maelstrom.network import Network
 from kingslayer.history import History
+from kingslayer.reports.words import cut
 from kingslayer.traffic import Quantiles, Statistics
+
+STORM_MESSAGES: Final = 10_000
+STORM_PER_OPERATION: Final = 200
 
 
 def statistics(history: History, network: Network, stable_latencies_ns: Iterable[int]) -> Statistics:
@@ -22,6 +27,18 @@ def statistics(history: History, network: Network, stable_latencies_ns: Iterable
         ok_fraction=counts.ok / operations,
         latencies_ms=_quantiles_ms(op.end_ns - op.begin_ns for op in history.operations() if op.answer),
         stable_latencies_ms=_quantiles_ms(stable_latencies_ns),
+        messages_by_type=dict(network.sent_by_type.most_common()),
+    )
+
+
+def storm(figures: Statistics) -> str:
+    """Return a sentence if the nodes have sent each other far more messages than any workload needs, else ""."""
+    if figures.server_messages < STORM_MESSAGES or figures.server_msgs_per_op < STORM_PER_OPERATION:
+        return ""
+    return (
+        f"a storm of messages: the nodes exchanged {figures.server_messages:,}, {figures.server_msgs_per_op:,.0f} "
+        f'for each operation, mostly "{cut(next(iter(figures.messages_by_type)), 40)}". That delays all answers. '
+        "Does a node pass on a message that it has seen before?"
     )
 
 

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
 
-from kingslayer.harness.maelstrom.network import Body, Packet
+from kingslayer.harness.maelstrom.network import HEADER, Body, Packet
 from kingslayer.history import History, Operation
 from kingslayer.reports.proof import guilty
 from kingslayer.reports.witness import Events
@@ -28,7 +29,7 @@ from kingslayer.verdict import Anomaly
 OPERATIONS_MAX: Final = 6
 SERVER_MESSAGES_MAX: Final = 24
 TEXT_CHARS: Final = 300
-_HEADER: Final = ("type", "msg_id", "in_reply_to")
+FIRST_MESSAGES: Final = 40
 
 
 def messages_of(
@@ -67,6 +68,16 @@ def messages_of(
     return tuple(chosen[number] for number in sorted(chosen))
 
 
+def first_messages(history: History, journal: Iterable[Packet]) -> tuple[Message, ...]:
+    """Return the messages from the first operation on, in the order in which they were sent, for a small diagram."""
+    begin_ns = next((op.begin_ns for op in history.operations()), 0)
+    packets = islice((packet for packet in journal if packet.sent_ns >= begin_ns), FIRST_MESSAGES)
+    return tuple(
+        Message(each.sender, each.message.dest, each.sent_ns, each.arrived_ns, _text(each), each.lost)
+        for each in sorted(packets, key=lambda packet: packet.message.id)
+    )
+
+
 def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None]) -> Iterator[Packet]:
     """Yield the messages between nodes that carried the numbers of an operation, those towards `goals` first."""
     call = op.invocation
@@ -98,7 +109,7 @@ def _body(packet: Packet) -> Body:
 
 
 def _content(packet: Packet) -> Body:
-    return {name: value for name, value in _body(packet).items() if name not in _HEADER}
+    return {name: value for name, value in _body(packet).items() if name not in HEADER}
 
 
 def _numbers(value: Any) -> set[bytes]:

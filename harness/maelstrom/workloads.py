@@ -6,6 +6,7 @@ Wherever a reply has a list or a map, null stands for an empty one: programs in 
 from __future__ import annotations
 
 import itertools
+import time
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -14,7 +15,7 @@ from typing import Any, Final
 
 from kingslayer.checkers import checker_for
 from kingslayer.checkers.objects import answers, convergence, kafka
-from kingslayer.generator import Generator, calls, each_process, limit, mix, on_keys, retry, script, stagger
+from kingslayer.generator import Generator, calls, limit, mix, on_keys, script, stagger
 from kingslayer.generator.script import Script
 from kingslayer.harness.maelstrom.client import Connection, Field, Refused
 from kingslayer.harness.maelstrom.network import Body
@@ -27,8 +28,18 @@ from kingslayer.protocols import Checker
 from kingslayer.workloads.register import OPS_PER_KEY, READ
 
 READS: Final = calls(lambda _: READ)
-FINAL_READS: Final = each_process(stagger(0.1, retry(READ)))
+FINAL_PAUSE_S: Final = 0.1
 FINAL_POLL_KEYS: Final = 16
+
+
+def _final_read(random: Random) -> Script:
+    """Read until that succeeds. The pause comes first, because an unknown outcome begins the script anew."""
+    yield FINAL_PAUSE_S
+    while (yield READ) != "ok":
+        yield FINAL_PAUSE_S
+
+
+FINAL_READS: Final = script(_final_read)
 
 
 class Workload(ABC):
@@ -259,6 +270,7 @@ class Kafka(Workload):
         self._positions: dict[tuple[str, str], int] = defaultdict(int)  # by client and key
         self._sent: dict[str, int] = defaultdict(int)  # by key: the offset after the last confirmed one
         self._polled: dict[str, int] = defaultdict(int)  # the same for polls
+        self._final_s = self._progress_s = 0.0  # when the final phase began, and when a poll last got further
 
     def generator(self) -> Generator:
         keys = _Keys(self._options)
@@ -276,7 +288,14 @@ class Kafka(Workload):
         return stagger(0.002, script(self._catch_up))
 
     def _catch_up(self, random: Random) -> Script:
+        """Poll the logs to their ends: fast while that gets further, then slowly for one more recovery time."""
+        self._final_s = self._final_s or time.monotonic()
         while behind := [key for key, end in self._sent.items() if self._polled[key] < end]:
+            if (idle_s := time.monotonic() - max(self._final_s, self._progress_s)) > max(
+                1.0, self._options.recovery_time
+            ):
+                return
+            yield min(idle_s, 2 * FINAL_PAUSE_S)
             yield Call("poll", None, random.sample(behind, min(len(behind), FINAL_POLL_KEYS)))
 
     async def perform(self, node: Connection, call: Call) -> Any:
@@ -297,7 +316,8 @@ class Kafka(Workload):
             await node.ask({"type": "commit_offsets", "offsets": lasts})
         for key, last in lasts.items():
             self._positions[node.name, key] = max(self._positions[node.name, key], last + 1)
-            self._polled[key] = max(self._polled[key], last + 1)
+            if self._polled[key] <= last:
+                self._polled[key], self._progress_s = last + 1, time.monotonic()
         return {"msgs": msgs, "from": starts}
 
     def checkers(self) -> Sequence[Checker]:

@@ -199,7 +199,7 @@ def stall_remarks(history: History) -> list[str]:
     who = longest.node or "the harness"
     length, begin = seconds(longest.end_ns - longest.begin_ns, longest.begin_ns)
     others = sum(stall.end_ns < longest.begin_ns or stall.begin_ns > longest.end_ns for stall in found)
-    more = f", and there were {others} shorter stalls" if others else ""
+    more = f", and there {'was 1 shorter stall' if others == 1 else f'were {others} shorter stalls'}" if others else ""
     return [
         f"{who} stalled for {length} at {begin}{more}. Was the machine asleep, overloaded or stopped? Whatever was "
         "late because of that is no anomaly"

@@ -135,6 +135,7 @@ MODULES = {
     "kingslayer.harness.hooks": "kingslayer.harness.signals.hooks",
     "kingslayer.harness.interrupt": "kingslayer.harness.signals.interrupt",
     "kingslayer.harness.judge": "kingslayer.harness.run.judge",
+    "kingslayer.harness.maelstrom.partitions": "kingslayer.harness.maelstrom.faults",
     "kingslayer.harness.night": "kingslayer.harness.batch.night",
     "kingslayer.harness.node_checks": "kingslayer.harness.cluster.node_checks",
     "kingslayer.harness.open_files": "kingslayer.harness.cluster.open_files",

@@ -6,7 +6,7 @@ import msgspec
 
 
 class Message(msgspec.Struct, frozen=True):
-    """A message in the diagram of an anomaly.
+    """A message in a diagram.
 
     Attributes:
         sender, receiver: a node, a service, or a client such as "process 3".
@@ -45,6 +45,8 @@ class Statistics(msgspec.Struct, frozen=True, kw_only=True):
         ok_fraction: the share of these operations that succeeded.
         latencies_ms: of the operations that succeeded; None if there are none.
         stable_latencies_ms: from the confirmation of an element to the last read that lacked it; None without sets.
+        messages_by_type: the number of all messages with each `type`, the most frequent first.
+        first_messages: those with which the operations began, if the run has no anomaly with a diagram of its own.
     """
 
     messages: int
@@ -55,3 +57,5 @@ class Statistics(msgspec.Struct, frozen=True, kw_only=True):
     ok_fraction: float
     latencies_ms: Quantiles | None
     stable_latencies_ms: Quantiles | None
+    messages_by_type: dict[str, int] = {}
+    first_messages: tuple[Message, ...] = ()

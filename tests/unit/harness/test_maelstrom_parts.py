@@ -40,7 +40,7 @@ def test_the_command_repeats_the_options() -> None:
 
 
 @pytest.mark.parametrize(
-    "pair", ["workload=raft", "rate=nan", "concurrency=0n", "nemesis=kill", "availability=2", "nodes=../x", "speed=1"]
+    "pair", ["workload=raft", "rate=nan", "concurrency=0n", "nemesis=clock", "availability=2", "nodes=../x", "speed=1"]
 )
 def test_a_wrong_option_is_named(pair: str) -> None:
     """The error says which option is wrong."""
@@ -180,7 +180,7 @@ def test_a_correct_program_passes(tmp_path: Path) -> None:
     flags: dict[str, Any] = {"workload": "unique-ids", "nemesis": "partition", "availability": "total"}
     result = Maelstrom(tmp_path)(*NODE, "unique-ids", nodes=2, time_limit=2, rate=50, **flags)
     assert result.statistics.server_msgs_per_op == 2
-    assert [fault.verified for fault in result.summary.faults] == [True]
+    assert [fault.verified for fault in result.summary.faults] == [True, True]
 
 
 def test_an_echo_must_be_answered() -> None:
