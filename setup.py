@@ -18,6 +18,7 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.metadata import version
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -26,6 +27,8 @@ from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
 FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
+SHARED = Path("src/kingslayer/_kernels/_cython_shared.c")
+"""Cython generates this module: its code for arrays. A copy in each kernel would take two thirds of the build."""
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
 CHECKED = os.environ.get("KINGSLAYER_CHECKED_KERNELS") == "1"
 START_UP = (
@@ -47,8 +50,15 @@ def kernels() -> Iterator[Path]:
         yield from (path.relative_to(ROOT) for path in paths if path.stem != "__init__")
 
 
+def module_of(source: Path) -> str:
+    """Return the name under which a kernel is imported."""
+    return ".".join(source.with_suffix("").parts[1:])
+
+
 def stamp(source: Path) -> str:
     """Return the hash of a kernel's sources and options, which the linker writes into the compiled file."""
+    if source == SHARED:
+        return hashlib.sha1(version("Cython").encode(), usedforsecurity=False).hexdigest()
     parts = [ROOT / source, *sorted((ROOT / source).parent.glob("*.pxd"))]
     data = b"checked" * CHECKED + b"".join(part.read_bytes() for part in parts)
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
@@ -72,7 +82,7 @@ class CompileKernels(build_ext):
         """Replace each extension's source by the C that Cython makes of it, and compile that."""
         from Cython.Build import cythonize
 
-        wanted = [each for each in self.extensions if not (self.inplace and compiled_from(Path(each.sources[0])))]
+        wanted = self._outdated() if self.inplace else self.extensions
         self.extensions = []
         if wanted and not self.editable_mode and (REQUIRED or has_compiler()):
             translated = cythonize(
@@ -82,6 +92,7 @@ class CompileKernels(build_ext):
                 force=True,
                 language_level=3,
                 nthreads=os.cpu_count(),
+                shared_utility_qualified_name=module_of(SHARED),
                 compiler_directives={"boundscheck": CHECKED, "wraparound": False, "cdivision": not CHECKED},
             )
             sources = {each.name: each.sources for each in translated}
@@ -91,6 +102,24 @@ class CompileKernels(build_ext):
         self.force = True
         self.parallel = os.cpu_count()
         super().run()
+
+    def build_extensions(self) -> None:
+        """Compile. No kernel works without the shared module, so all of them stay plain if it fails."""
+        super().build_extensions()
+        built = {each.name: Path(self.get_ext_fullpath(each.name)) for each in self.extensions}
+        if module_of(SHARED) in built and not built[module_of(SHARED)].exists():
+            for path in built.values():
+                path.unlink(missing_ok=True)
+
+    def _outdated(self) -> list[Extension]:
+        """Return the kernels that have changed, with the shared module if it is missing; all for another Cython."""
+        if compiled_from(SHARED) is False:
+            return self.extensions
+        changed = [source for source in kernels() if not compiled_from(source)]
+        names = {module_of(source) for source in changed}
+        if changed and not compiled_from(SHARED):
+            names.add(module_of(SHARED))
+        return [each for each in self.extensions if each.name in names]
 
 
 class AddStartUp(build_py):
@@ -110,12 +139,12 @@ if __name__ == "__main__":
         cmdclass={"build_ext": CompileKernels, "build_py": AddStartUp},
         ext_modules=[
             Extension(
-                ".".join(source.with_suffix("").parts[1:]),
-                [str(source)],
+                module_of(source),
+                [] if source == SHARED else [str(source)],
                 extra_compile_args=["-O2", "-g0", "-w"],
                 extra_link_args=["-Wl,-s", f"-Wl,--build-id=0x{stamp(source)}"] if sys.platform == "linux" else [],
                 optional=not REQUIRED,
             )
-            for source in kernels()
+            for source in (SHARED, *kernels())
         ],
     )
