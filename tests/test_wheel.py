@@ -61,7 +61,7 @@ def package_files() -> set[str]:
     templates = {f"kingslayer/reports/templates/{path.name}" for path in (ROOT / "reports/templates").iterdir()}
     kernels = {str(path.relative_to(ROOT / "src")) for path in (ROOT / "src").glob("kingslayer/_kernels/*.pxd")}
     kernels |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("*/_kernels/*.pxd")}
-    templates |= {f"kingslayer/harness/new_system/{path.name}" for path in (ROOT / "harness/new_system").iterdir()}
+    templates |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("harness/new_*/*")}
     return code | {"kingslayer/reports/kinds.toml"} | DATA | templates | kernels
 
 

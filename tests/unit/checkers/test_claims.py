@@ -367,3 +367,9 @@ def test_a_hundred_thousand_events_take_a_second(tasks: int, rounds: int) -> Non
     begin_s = time.process_time()
     assert Claims().check(history).status == "valid"
     assert time.process_time() - begin_s < 3  # a machine may be slow
+
+
+@pytest.mark.parametrize("lines", [["claim t1 w1 0!! @ 3-5"], ["submit t1 @ 0-4", "claim t1 w1 0!! @ 3-5"]])
+def test_a_task_that_need_not_be_there_is_not_withheld(lines: list[str]) -> None:
+    """Nobody submitted it, or its submit had not ended when the claim began."""
+    assert not Claims().check(draw(*lines)).anomalies

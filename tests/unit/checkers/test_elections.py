@@ -190,3 +190,10 @@ def test_a_long_history_costs_little() -> None:
         done += [campaign(1, 8 * at, 8 * at + 1, f"c{at}", at), leader(2, 8 * at, 8 * at + 2, f"c{at}", at)]
         done += [renew(1, 8 * at + 2, 8 * at + 3, True), resign(1, 8 * at + 4, 8 * at + 5)]
     assert check(*done).status == "valid"
+
+
+def test_a_leader_is_not_seen_before_its_campaign() -> None:
+    """The sentence says when the campaign began."""
+    (seen,) = check(leader(3, 20, 30, "x", 2), campaign(2, 31, 40, "x", 2)).anomalies
+    assert (seen.kind, "the campaign of x began only at" in seen.summary) == ("never a candidate", True)
+    assert kinds(leader(3, 20, 30, "x", 2), campaign(2, 29, 40, "x", 2)) == set()

@@ -158,3 +158,10 @@ def test_holders_agree_with_a_search(turns: list[tuple[list[int], str, str]], ti
         assert not explained(frozenset(ops), checker)
     elif timeout is None:
         assert explained(frozenset(ops), checker)
+
+
+def test_a_claim_during_the_completion() -> None:
+    """A task that its holder completes was never given back, so the second claim is a double one."""
+    ops = did(0, "claim", 0, 1), did(0, "complete", 2, 6), did(1, "claim", 3, 4)
+    (found,) = OneHolder().check(history(ops)).anomalies
+    assert (found.kind, "completed it, and never gave it back" in found.summary) == ("double claim", True)

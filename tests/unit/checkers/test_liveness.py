@@ -135,3 +135,11 @@ def test_stuck_is_a_verdict_on_the_cluster(failed, served, status) -> None:
 def test_what_never_succeeded_is_not_stuck() -> None:
     """A facet that refuses from the first second on is no evidence against the system."""
     assert Liveness(("take",), 10.0).check(history([phase(9, 24), STUCK])).status == "unknown"
+
+
+def test_a_key_that_another_node_settles_is_not_stuck() -> None:
+    """The tries may have ended because of that answer. One of the node that was asked explains nothing."""
+    asked = [each._replace(node="n1") for each in (*tries("take", "k", "ok", 1), *STUCK)]
+    (look,) = tries("look", "k", "ok", 21)
+    assert check(phase(9, 24), asked, look._replace(node="n2")).status == "valid"
+    assert check(phase(9, 24), asked, look._replace(node="n1")).status == "invalid"

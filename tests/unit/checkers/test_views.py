@@ -267,3 +267,17 @@ def test_most_histories_without_an_explanation_are_found() -> None:
             missed += MemberViews().check(history(items)).status == "valid"
     assert impossible > 50
     assert missed <= impossible * 0.05, (missed, impossible)
+
+
+def test_a_member_is_not_removed_before_it_is_added() -> None:
+    """The leave must not end before the join begins."""
+    (found,) = MemberViews().check(history([leave("s2", 2, 0, 1), join("s2", 2, 2, 3)])).anomalies
+    assert (found.kind, "added only later" in found.summary) == ("member never added", True)
+    assert not MemberViews().check(history([leave("s2", 2, 0, 3), join("s2", 2, 2, 4)])).anomalies
+
+
+@pytest.mark.parametrize("broken", [join("s2", 2, 0, 1)._replace(key=2), health("1:n1", 0, 1)._replace(node=None)])
+def test_an_operation_without_its_name_or_node_is_an_error(broken: Did) -> None:
+    """A join needs the name of a member, and a node's own list needs the node."""
+    with pytest.raises(HistoryError, match="event"):
+        MemberViews().check(history([broken]))

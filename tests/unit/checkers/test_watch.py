@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from msgspec import UNSET
 
 from kingslayer.checkers.watches import deliveries
 from kingslayer.checkers.watches.checker import WatchChecker
@@ -17,7 +18,7 @@ from kingslayer.history import History
 from kingslayer.op import freeze
 from kingslayer.verdict import Verdict
 from tests import kernel_forms
-from tests.unit.checkers.histories import NEVER, Did
+from tests.unit.checkers.histories import NEVER, Did, fault
 from tests.unit.checkers.watch_oracle import history, is_explained, scaled, small, untold
 
 
@@ -367,6 +368,7 @@ def test_a_watch_of_unknown_outcome() -> None:
         ONE._replace(answer=7),
         ONE._replace(answer={"revision": True}),
         ONE._replace(key=3),
+        ONE._replace(value=None),
         look(1, 0, 1)._replace(answer="1"),
         compact(1, 0)._replace(value=None),
     ],
@@ -390,3 +392,39 @@ def test_a_long_history_is_checked_in_good_time() -> None:
     start = time.process_time()
     assert WatchChecker().check(long).status == "valid"
     assert time.process_time() - start < 5.0
+
+
+def test_revisions_may_span_all_of_their_range() -> None:
+    """Two keys with revisions that are too far apart for one number are ordered, too."""
+    last = [(1 << 62) + 1, "a/2", 12]
+    puts = [ONE, put(last[0], "a/2", 12, 2, 3)]
+    assert WatchChecker().check(history([*puts, watch(1, C1, last)])).status == "valid"
+    assert "out of order" in {
+        each.kind for each in WatchChecker().check(history([*puts, watch(1, last, C1)])).anomalies
+    }
+
+
+@pytest.mark.parametrize(
+    ("told", "status"),
+    [
+        ({"action": "compact", "evidence": {"compacted": 6}}, "valid"),
+        ({"action": "compact", "evidence": {"compacted": 5}}, "invalid"),
+        ({"action": "compact"}, "valid"),
+        ({"action": "defragment"}, "invalid"),
+    ],
+    ids=["past the start", "up to the start", "not verified", "another action"],
+)
+def test_a_compaction_by_a_fault_may_explain_a_refusal(told: dict[str, Any], status: str) -> None:
+    """It does if it reached past the watch's start, or if nobody knows how far it reached."""
+    admin = [each._replace(value=each.value | told, answer=each.value | told) for each in fault("admin", 2, 3)]
+    assert WatchChecker().check(history([ONE, watch(1, C1), *admin, refused(5, 8)])).status == status
+
+
+def test_a_change_is_not_delivered_before_its_put() -> None:
+    """A put that failed, or that began after the delivery, has not made it."""
+    for made, kinds in (
+        (put(1, "a/1", 11, 19, 22), []),
+        (put(1, "a/1", 11, 21, 22), ["change never made", "revision went back"]),
+        (ONE._replace(kind="fail", answer=UNSET), ["change never made"]),
+    ):
+        assert [each.kind for each in WatchChecker().check(history([made, watch(1, C1)])).anomalies] == kinds
