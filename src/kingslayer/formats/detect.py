@@ -47,8 +47,9 @@ _SHORT_READ: Final = re.compile(rb'r(?:ead)?"\s*,\s*(?:"[^"]*"|[^,\[\]]+|\[[^\[\
 _JSON_OBJECT: Final = re.compile(r"\{\s*[\"}]")
 _JSON_ARRAY: Final = re.compile(r"\[\s*\{\s*[\"}]")
 _EDN_MAP: Final = re.compile(r"[\s\[(]*\{")
-_EDN: Final = re.compile(r"(?:[\s,]+|;[^\n]*)*[\[({#]")
-_EDN_EVENTS: Final = re.compile(r"(?:[\s,]+|;[^\n]*)*(?:[\[(](?:[\s,]+|;[^\n]*)*)?[{#\])]")
+_EDN_BLANK: Final = r"(?:[\s,]|;[^\n]*+)*+"  # possessive, or a text that does not match takes exponential time
+_EDN: Final = re.compile(rf"{_EDN_BLANK}[\[({{#]")
+_EDN_EVENTS: Final = re.compile(rf"{_EDN_BLANK}(?:[\[(]{_EDN_BLANK})?[{{#\])]")
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,7 +60,7 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
 
 def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     """Return the events of any EDN file. This is slower than the compiled scan."""
-    maps = Maps(file.path, renames, to_json)
+    maps = Maps(file.path, renames, to_json, is_edn=True)
     line, counted = 1, 0
     text = file.text
     try:

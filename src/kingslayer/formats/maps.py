@@ -59,9 +59,11 @@ class Maps:
         path: of the file, for messages.
         renames: what the user renamed.
         as_json: converts a value of the file.
+        is_edn: Jepsen's tests add members such as `:keys` on purpose, so none counts as misspelt.
     """
 
-    def __init__(self, path: str, renames: Renames, as_json: Callable[[Any], Any]) -> None:
+    def __init__(self, path: str, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False) -> None:
+        self._is_edn = is_edn
         self._path = path
         self._renames = renames
         self._as_json = as_json
@@ -129,7 +131,7 @@ class Maps:
                 found.known[name] = value
         if renamed:
             self._take_renamed(found, renamed)
-        if found.others:
+        if found.others and not self._is_edn:
             _refuse_misspelt(found)
         return found
 
@@ -161,10 +163,10 @@ class Maps:
             outcome = self._type(found)
         elif found.others:
             raise found.lacks("type", "the operation has no type")
-        elif found.known.get("output") is False and self._f(found) not in ANSWERS:
-            raise found.lacks("type", "the operation returned false, and has no type that says whether it failed")
         else:
             outcome = "ok" if "end" in found.known and not found.known.get("error") else "info"
+        if outcome == "ok" and found.known.get("output") is False and self._f(found) not in ANSWERS:
+            raise found.place.error("the operation is ok, but returned false", "if it failed, give it the type fail")
         start = self._time(found, "start")
         end = self._time(found, "end") if outcome in ("ok", "fail") else start  # an unknown outcome has no end
         if end is None and outcome == "ok":
@@ -275,7 +277,7 @@ def _meant(name: str) -> str:
 
 
 def _process(found: _Map) -> int | str:
-    if (value := found.known.get("process")) is None:
+    if (value := _whole(found.known.get("process"))) is None:
         raise found.lacks("process")
     if type(value) is int and 0 <= value < _INTEGER_MAX:
         return value
@@ -289,6 +291,11 @@ def _process(found: _Map) -> int | str:
     raise found.place.error(reason)
 
 
+def _whole(value: Any) -> Any:
+    """Return 3 for 3.0, which pandas writes if a column has a gap; any other value unchanged."""
+    return int(value) if type(value) is float and value.is_integer() else value
+
+
 def _name(value: Any, place: Place) -> str:
     if type(value) is Keyword or type(value) is Symbol:
         return str(value.name)
@@ -300,7 +307,7 @@ def _name(value: Any, place: Place) -> str:
 
 
 def _index(found: _Map) -> int | None:
-    value = found.known.get("index")
+    value = _whole(found.known.get("index"))
     if value is None or (type(value) is int and -_INTEGER_MAX < value < _INTEGER_MAX):
         return value
     if type(value) is str and _DIGITS.fullmatch(value):

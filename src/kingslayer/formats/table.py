@@ -32,6 +32,7 @@ _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{
 _DECIMAL_COMMA: Final = re.compile(r"-?[0-9]+,[0-9]+(?:[eE][+-]?[0-9]+)?")
 _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
 _SQL_ARRAY: Final = re.compile(r"\{[^{}:]+\}")
+_SPREADSHEET_ERRORS: Final = frozenset(("#DIV/0!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"))
 _NAMES: Final = ("type", "f", "error")
 _TIMES: Final = ("time", "start", "end", "call", "return")
 
@@ -89,6 +90,8 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             reason = f"this row has {len(cells)} cells, but the header has {width}"
             hint = f"a cell that contains {header.delimiter!r} needs quotation marks; or is the file cut off?"
             raise Place(file.path, line).error(reason, hint)
+        if lost := next((cell for cell in cells if cell in _SPREADSHEET_ERRORS), None):
+            raise Place(file.path, line).error(f"a cell is the error {lost} of a spreadsheet", "restore its value")
         maps.add(line, {name: column[cell] for name, column, cell in zip(names, columns, cells, strict=False)})
     for column in columns:
         if cell := column.doubtful():
@@ -136,8 +139,6 @@ class _Column(dict[str, Any]):
             return _WORDS[text.lower()]
         if self._has_decimal_comma and _DECIMAL_COMMA.fullmatch(text):
             text = text.replace(",", ".")
-        if self.member in ("process", "index"):
-            text = text.removesuffix(".0")  # pandas writes integers so if a cell of the column is empty
         if _SQL_ARRAY.fullmatch(text):
             return [self._read(item.strip()) for item in text[1:-1].split(",")]
         return _value(text) if text[0] in '[{("#' or _NUMBER.fullmatch(text) else text

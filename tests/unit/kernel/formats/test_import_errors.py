@@ -81,6 +81,7 @@ MALFORMED = {
     "blank": (" \n\n", "no event in it"),
     "an empty vector": ("[]", "no operation in it"),
     "only comments": ("; nothing\n", "not a history in a known format|no operation in it"),
+    "prose after many blanks": (" " * 200 + "Dear reader,", ":1: not a history in a known format"),
     "prose": ("Dear reader,\n", ":1: not a history in a known format: it begins with 'Dear reader,'"),
 }
 
