@@ -56,7 +56,7 @@ class Silent:
 
 def half_puts() -> Generator:
     """Return the operations of the published figures: half puts, half linearizable gets."""
-    values = itertools.count()
+    values = itertools.count(1)
     return mix(
         calls(lambda random: Call("read", f"k{random.randrange(KEYS)}")),
         calls(lambda random: Call("write", f"k{random.randrange(KEYS)}", next(values))),
