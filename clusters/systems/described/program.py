@@ -8,13 +8,12 @@ import signal
 import types
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import closing, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, cast
 
 import msgspec
 
-from kingslayer.clusters.agent.processes import die_with
+from kingslayer.clusters.systems.described.children import as_child
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported, shown
 from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.errors import ContractError, Definite, Indefinite, NotLeader
@@ -153,11 +152,9 @@ class _Process(asyncio.SubprocessProtocol):
 
     async def _live(self) -> None:
         argv, env, folder, _ = self._command
-        prepare = partial(die_with, os.getpid())
+        argv, options = as_child(argv)
         try:
-            await self._loop.subprocess_exec(
-                lambda: self, *argv, cwd=folder, env={**os.environ, **env}, start_new_session=True, preexec_fn=prepare
-            )
+            await self._loop.subprocess_exec(lambda: self, *argv, cwd=folder, env={**os.environ, **env}, **options)
             await self._over.wait()
             if self._broken is None:
                 await self._report_end()

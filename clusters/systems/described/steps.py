@@ -14,8 +14,8 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 from typing import Any
 
-from kingslayer.clusters.agent.processes import die_with
 from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.children import as_child
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.facet import shown
 from kingslayer.clusters.systems.described.requests import Request, RequestTable, told
@@ -96,9 +96,9 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
     """Run a command on this host, where the user's tools are."""
     argv = [templates.fill(word, values) for word in words]
     require_program(argv[0], folder, where)
-    prepare = partial(die_with, os.getpid())
+    argv, options = as_child(argv)
     process = await asyncio.create_subprocess_exec(
-        *argv, cwd=folder, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, start_new_session=True, preexec_fn=prepare
+        *argv, cwd=folder, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, **options
     )
     try:
         output, _ = await process.communicate()
