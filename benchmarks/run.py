@@ -63,20 +63,22 @@ def half_puts() -> Generator:
     )
 
 
-async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: float) -> float:
-    """Send operations for some seconds; return how many a second succeeded."""
+async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: float, connect_s: float = 0.0) -> float:
+    """Send operations for some seconds, after `connect_s` for the clients to start; return the successes a second."""
     recorder = Recorder(folder / f"{time.monotonic_ns()}.jsonl")
 
     def client(node: str) -> RegisterClient:
         return RegisterClient(cluster.facet("register", node, {}))
 
     drive = Drive(recorder, cluster.names, client, None, CLIENTS, 1.0)
-    start = time.monotonic()
+    connect = time_limit(connect_s, calls(lambda _: Call("read", "k0")))
+    await drive.run(connect, Random(1), asyncio.Event())  # noqa: S311 - reproducible
+    start, before = time.monotonic(), recorder.clients["ok"]
     await drive.run(time_limit(seconds, operations), Random(1), asyncio.Event())  # noqa: S311 - reproducible
     took_s = time.monotonic() - start
     await drive.close()
     recorder.close()
-    return recorder.clients["ok"] / took_s
+    return (recorder.clients["ok"] - before) / took_s
 
 
 async def measure(session: Session, config: RunConfig, folder: Path, rounds: int, seconds: float) -> None:
