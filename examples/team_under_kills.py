@@ -48,7 +48,7 @@ async def main(tasks, agents):
     try:
         async with connect() as team:
             for number in range(tasks):
-                await team.add(f"task {number}", lease_s=LEASE_S)
+                await team.add(f"task {number}", lease_s=LEASE_S, tries=100)  # each kill uses up a try
             processes |= {f"agent {number}": (WORK, start(*WORK)) for number in range(agents)}
             states = Counter()
             while states["completed"] < tasks:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import cycle
@@ -104,7 +103,7 @@ class Calls:
                 end_s, conflicts = now_s() + PATIENCE_S, conflicts + 1
                 if conflicts >= CONFLICTS_MAX:
                     raise self.unreachable(Definite("other agents were faster each time")) from None
-                await asyncio.sleep(random.uniform(0, min(PAUSE_S, 0.002 * conflicts**2)))  # noqa: S311 (jitter)
+                await asyncio.sleep(min(PAUSE_S, 0.001 * conflicts**2))
             except OpError as error:
                 failures += 1
                 if now_s() >= end_s and failures > 1:  # the first attempt may have waited at a dead node all the time

@@ -120,7 +120,7 @@ class FileHolds:
 
     @asynccontextmanager
     async def hold(
-        self, patterns: Sequence[str], lease_s: float, wait_s: float = inf, around: Collection[str] = ()
+        self, patterns: Sequence[str], lease_s: float, wait_s: float = inf, around: Collection[str] = (), pid: int = 0
     ) -> AsyncIterator[LeasedKey]:
         """Wait until nobody else holds any of these files, and hold them while the body works; see Team.hold.
 
@@ -130,7 +130,7 @@ class FileHolds:
             raise UsageError(f"a hold has 1 to {NAMES_MAX} patterns, and waits for 0 s or more")
         for pattern in patterns:
             choices_of(pattern)
-        key = await self._wait(patterns, lease_s, self._now_s() + wait_s, around)
+        key = await self._wait(patterns, lease_s, self._now_s() + wait_s, around, pid)
         self._holders[key.name] = asyncio.current_task()
         lost = f"{self._me} stopped, because it may not hold {patterns[0]!r} any more"
         try:
@@ -140,7 +140,7 @@ class FileHolds:
             del self._holders[key.name]
             await self.release(key)
 
-    async def take(self, patterns: Sequence[str], lease_s: float) -> LeasedKey | tuple[str, Hold]:
+    async def take(self, patterns: Sequence[str], lease_s: float, pid: int = 0) -> LeasedKey | tuple[str, Hold]:
         """Hold files if nobody else does.
 
         Returns:
@@ -152,7 +152,7 @@ class FileHolds:
         if other := _other(await self.standing(), patterns):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
-        mine = Hold(patterns[0], self._me, time.time(), tuple(patterns[1:]), lease_s, machine(), os.getpid())
+        mine = Hold(patterns[0], self._me, time.time(), tuple(patterns[1:]), lease_s, machine(), pid or os.getpid())
 
         def enter(now: _Holds | None) -> _Holds:
             now = now or {}
@@ -179,9 +179,11 @@ class FileHolds:
 
         return await key.say_goodbye(lambda: self._records.update(HOLDS, _Holds, leave))
 
-    async def _wait(self, patterns: Sequence[str], lease_s: float, end_s: float, around: Collection[str]) -> LeasedKey:
+    async def _wait(
+        self, patterns: Sequence[str], lease_s: float, end_s: float, around: Collection[str], pid: int
+    ) -> LeasedKey:
         told = None
-        while not isinstance(found := await self._leases.repeat(lambda: self.take(patterns, lease_s)), LeasedKey):
+        while not isinstance(found := await self._leases.repeat(lambda: self.take(patterns, lease_s, pid)), LeasedKey):
             name, other = found
             what = f"{other.agent} holds {', '.join(other.patterns)}"
             if name in around or self._holders.get(name, False) is asyncio.current_task():

@@ -163,7 +163,7 @@ class Candidate:
     async def _win(self, lease_s: float) -> tuple[LeaderState, LeasedKey]:
         """Wait until this agent leads. Only the first answer of the service must come soon."""
         state = await self._elections.look(self._name)
-        told, vacant_s = None, self._now_s()
+        told, vacant_s, is_cut_off = None, self._now_s(), False
         while True:
             with suppress(OpError, UnreachableError):
                 if await self._elections.is_free(state):
@@ -181,8 +181,12 @@ class Candidate:
                         else:
                             LOG.info("The leader of %s is gone. Waiting one lease, until it has stopped", self._name)
             await asyncio.sleep(POLL_S)
-            with suppress(UnreachableError):  # it may be away for hours, and this agent still wants to lead
-                state = await self._elections.look(self._name)
+            try:
+                state, is_cut_off = await self._elections.look(self._name), False
+            except UnreachableError as error:  # it may be away for hours, and this agent still wants to lead
+                if not is_cut_off:
+                    LOG.warning("%s. Still waiting to lead %s", error.message, self._name)
+                is_cut_off = True
 
     async def _best(self, state: LeaderState) -> str | None:
         present, _ = await self._roster.look()

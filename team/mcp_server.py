@@ -5,6 +5,7 @@ The server is one agent. It renews that agent's claims and holds as long as it r
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import wraps
@@ -100,7 +101,7 @@ class Tools:
 
     async def hold_files(self, patterns: Sequence[str], wait_seconds: float = 0) -> dict[str, Any]:
         """Hold files until release_files, such as "src/auth/**" from the repository's root, if nobody else does."""
-        hold = OpenContext(self._team.hold(patterns, wait_s=wait_seconds))
+        hold = OpenContext(self._team.hold(patterns, wait_s=wait_seconds, pid=os.getppid()))  # the agent commits
         await hold.enter()
         self._holds.append(hold)
         return {"held": [*patterns]}

@@ -130,7 +130,7 @@ class Roster:
                         new = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
                         await new.create(encode(me))
                         key, told, told_load = new, traits, me.load
-                    elif traits != told or abs(me.load - told_load) >= LOAD_STEP:
+                    elif traits != told or _is_news(me, told_load):
                         await key.write(encode(me))
                         told, told_load = traits, me.load
                     await self._records.update(_AGENTS, list[str], lambda old: [*dict.fromkeys([*(old or ()), name])])
@@ -146,3 +146,8 @@ class Roster:
 
     def _key(self, name: str) -> str:
         return f"{self._records.prefix}agent/{name}"
+
+
+def _is_news(me: Agent, told_load: float) -> bool:
+    """Return whether an agent's load has changed much, or has changed its rank as a candidate."""
+    return abs(me.load - told_load) >= LOAD_STEP or (bool(me.stands) and int(me.load) != int(told_load))

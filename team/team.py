@@ -312,7 +312,7 @@ class Team:
     # Files
 
     def hold(
-        self, pattern: str | Sequence[str], lease_s: float = LEASE_S, *, wait_s: float = inf
+        self, pattern: str | Sequence[str], lease_s: float = LEASE_S, *, wait_s: float = inf, pid: int = 0
     ) -> AbstractAsyncContextManager[LeasedKey]:
         """Wait until no other agent holds any of these files, and hold them while the body works.
 
@@ -322,6 +322,7 @@ class Team:
             pattern: paths from the root of the repository, such as "src/{auth,db}/**"; or several such patterns.
             lease_s: if the holder is silent for so long, in seconds, it stops. Others get the files one lease later.
             wait_s: how long to wait, in seconds; 0 only tries.
+            pid: the git hook lets this process and those below it commit the files. By default it is this program.
 
         Raises:
             HeldError: another agent still holds one of the files after `wait_s`.
@@ -331,7 +332,7 @@ class Team:
         require_lease(lease_s)
         self._roster.appear(lease_s=lease_s)
         patterns = [pattern] if isinstance(pattern, str) else [*pattern]
-        return self._holds.hold(patterns, lease_s, wait_s, os.environ.get(places.HOLDS, "").split())
+        return self._holds.hold(patterns, lease_s, wait_s, os.environ.get(places.HOLDS, "").split(), pid)
 
     async def held_files(self) -> list[Hold]:
         """Return which agent holds which files."""

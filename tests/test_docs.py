@@ -42,7 +42,7 @@ from kingslayer.nemesis.schedule import file as schedules
 from kingslayer.nemesis.schedule import language
 from kingslayer.nemesis.schedule.run_plan import GROUPS
 from kingslayer.op import EventType, Op
-from kingslayer.team import actions, guard
+from kingslayer.team import actions, guard, places
 from kingslayer.team import commands as team_commands
 from tests.source import ROOT, product_files
 from tests.type_check import assert_typed
@@ -54,7 +54,7 @@ PLACEHOLDER = re.compile(r"[A-Z]{1,}…?|.*…")
 
 KINDS: tuple[EventType, ...] = ("invoke", "ok")
 
-FOREIGN_OPTIONS = {"--unsafe-no-fsync"}
+FOREIGN_OPTIONS = {"--auto-compaction-retention", "--force-new-cluster", "--unsafe-no-fsync"}
 """Options of other programs that the pages mention."""
 
 FIXTURES = {"run_workload": "RunWorkload", "cluster": "StandingCluster", "each_workload": "str", "each_nemesis": "str"}
@@ -159,6 +159,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(actions, "serve", stop)
     monkeypatch.setattr(team_commands, "require", lambda _: None)
     monkeypatch.setattr(guard, "install", stop)
+    monkeypatch.setattr(places, "bind", stop)
     for name in ("check", "export", "report", "clean", "serve", "shrink", "triage"):
         monkeypatch.setattr(cli.commands[name], "callback", stop)
     for words in commands(page, "kingslayer"):

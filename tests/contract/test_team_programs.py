@@ -146,7 +146,9 @@ def test_an_agent_takes_part_through_mcp():
                 async with other.hold("docs"):
                     assert f"{other.me} holds docs" in await call("hold_files", patterns=["docs/a.md"])
                 await call("hold_files", patterns=["src"])
-                assert [hold["agent"] for hold in (await call("team_status"))["holds"]] == ["ann"]
+                assert [(hold["agent"], hold["pid"]) for hold in (await call("team_status"))["holds"]] == [
+                    ("ann", os.getpid())
+                ]
                 assert (await call("list_tasks", state="claimed"))["count"] == 1
             async with asyncio.timeout(30):
                 async with other.hold("src"):

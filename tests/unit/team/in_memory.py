@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from kingslayer.errors import Definite
 from kingslayer.team.engines import Facets, facets_at
@@ -19,7 +20,8 @@ def play(scene: Callable[[Facets], Coroutine[Any, Any, None]]) -> None:
         async with asyncio.timeout(3600):
             await scene(await facets_at("memory:"))
 
-    virtual_time.run(whole())
+    with patch("os.getloadavg", lambda: (0.0, 0.0, 0.0)):  # the load of this machine must not choose a leader
+        virtual_time.run(whole())
 
 
 def agent(facets: Facets, **options: Any) -> Team:

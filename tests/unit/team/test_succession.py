@@ -219,9 +219,8 @@ def test_the_nearest_leader_has_a_subtrees_tasks():
     play(scene)
 
 
-def test_an_idle_agent_writes_nothing(monkeypatch):
+def test_an_idle_agent_writes_nothing():
     """Heartbeats of an agent that leads, holds files and has a task change no key, so they cannot fill etcd's disk."""
-    monkeypatch.setattr("os.getloadavg", lambda: (0.0, 0.0, 0.0))
 
     async def scene(facets):
         team, network = linked(facets)
