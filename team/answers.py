@@ -8,6 +8,7 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -194,4 +195,6 @@ def _print_data(data: Any, *, as_json: bool) -> None:
     if sys.stdout.isatty():
         say(text.removesuffix("\n"))
     elif text:
-        click.echo(text.encode(), nl=not text.endswith("\n"))
+        with suppress(BrokenPipeError):
+            sys.stdout.buffer.write(text.removesuffix("\n").encode() + b"\n")
+            sys.stdout.buffer.flush()
