@@ -24,9 +24,13 @@ SETTINGS = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 250, "catc
 
 def connect(ip):
     """Return a client that talks to this node alone, and sends nothing twice."""
-    return AsyncMongoClient(
-        ip, PORT, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=500
-    )
+    timeouts = {"serverSelectionTimeoutMS": 500, "connectTimeoutMS": 2000, "socketTimeoutMS": 3000}
+    return AsyncMongoClient(ip, PORT, directConnection=True, retryWrites=False, retryReads=False, **timeouts)
+
+
+def request(call):
+    """Let a request end by pymongo's own timeouts: after cancelled requests, a shared client can hang for ever."""
+    return asyncio.shield(call)
 
 
 class Mongo:
@@ -62,18 +66,19 @@ class Mongo:
         await node.start([mongod, f"--dbpath={node.folder}", "--oplogSize=64", "--quiet", *flags])
 
     async def ready(self, node):
-        """A follower is ready when it can name the leader."""
-        status = await self.status(node)
+        """A follower is ready when it can name the leader. A new client asks, so that no old connection is to blame."""
+        async with connect(node.ip) as client:
+            status = await self.status(node, client)
         return status.role in ROLES.values() and status.leader is not None
 
-    async def status(self, node):
-        said = await self._ask(node, "replSetGetStatus")
+    async def status(self, node, client=None):
+        said = await self._ask(node, "replSetGetStatus", client=client)
         leader = next((member["name"] for member in said["members"] if member["state"] == 1), None)
         return NodeStatus(role=ROLES.get(said["myState"], "learner"), term=said["term"], leader=leader)
 
-    async def _ask(self, node, *command):
+    async def _ask(self, node, *command, client=None):
         try:
-            return await self._connect(node.ip).admin.command(*command)
+            return await request((client or self._connect(node.ip)).admin.command(*command))
         except PyMongoError as error:
             raise ConnectionError(str(error)) from error
 
@@ -106,11 +111,11 @@ class MongoRegister:
         """The pool connects when a request needs it."""
 
     async def close(self):
-        """The pool drops the connection of a request that was cancelled."""
+        """Other facets of the node go on with the client."""
 
     async def read(self, key):
         try:
-            found = await self._registers.find_one({"_id": key})
+            found = await request(self._registers.find_one({"_id": key}))
         except NotPrimaryError as error:
             raise NotLeader(leader=await self._leader()) from error
         except PyMongoError as error:  # a read changes nothing
@@ -127,7 +132,7 @@ class MongoRegister:
 
     async def _update(self, which, value, upsert):
         try:
-            return await self._registers.update_one(which, {"$set": {"value": value}}, upsert=upsert)
+            return await request(self._registers.update_one(which, {"$set": {"value": value}}, upsert=upsert))
         except (DuplicateKeyError, ServerSelectionTimeoutError) as error:  # the key exists; nothing was sent
             raise Definite(type(error).__name__) from error
         except PyMongoError as error:
@@ -138,5 +143,5 @@ class MongoRegister:
     async def _leader(self):
         """Return the address of the node that this one takes for the leader, if it tells."""
         with suppress(PyMongoError):
-            return (await self._client.admin.command("hello")).get("primary")
+            return (await request(self._client.admin.command("hello"))).get("primary")
         return None
