@@ -324,11 +324,10 @@ def test_named_files_exist() -> None:
     [
         ("reference.md", lambda: set(SYSTEMS) - {"noop"}),
         ("reference-workloads.md", lambda: set(workloads.WORKLOADS)),
-        ("bugs.md", lambda: set(find_system("memory").options["bug"])),
         ("reference-models.md", lambda: set(MODEL_NAMES)),
         ("nemeses.md", lambda: set(FAMILIES)),
     ],
-    ids=["systems", "workloads", "bugs", "models", "faults"],
+    ids=["systems", "workloads", "models", "faults"],
 )
 def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -> None:
     """Everything that a user can choose has a heading, a row of a table or an item of a list in the reference."""

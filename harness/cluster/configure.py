@@ -17,14 +17,14 @@ from kingslayer.option import Option
 
 
 def read_options(
-    given: Mapping[str, Any], name_of: Callable[[Option], str] = lambda option: option.key, *, any_range: bool = False
+    given: Mapping[str, Any], name_of: Callable[[Option], str] = lambda option: option.key, *, any_time: bool = False
 ) -> dict[str, Any]:
     """Return the values of options in their types, by key.
 
     Args:
         given: values by key. None stands for an option that was not given.
         name_of: returns the name of an option as this user types it.
-        any_range: numbers may lie outside their range. Callers in Python are not held to it.
+        any_time: times may lie outside their range. Tests in Python may use shorter ones than commands.
 
     Raises:
         UsageError: there is no such option, or a value is wrong.
@@ -35,7 +35,7 @@ def read_options(
             raise UsageError(f"a run has no option {key!r}", f"choose among {', '.join(OPTIONS)}")
         if value is not None:
             values[key] = option.read(value, name_of(option))
-            if not any_range:
+            if not (any_time and option.kind is float):
                 option.check_range(values[key], name_of(option))
     return values
 

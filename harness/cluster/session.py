@@ -16,6 +16,7 @@ from kingslayer import workloads
 from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.configure import read_options
 from kingslayer.harness.cluster.open_files import allow_open_files
 from kingslayer.harness.cluster.registry import choose_backend, find_system, system_of
 from kingslayer.harness.cluster.subject import ClusterSubject
@@ -63,6 +64,7 @@ class Session:
         """Find system and backend, and install nothing. It raises what `open` does."""
         if config.nodes < 1:
             raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
+        read_options(config.given(), any_time=True)  # a RunConfig that a program made has passed no other check
         allow_open_files(config)
         system = _conforming(system_of(config), config.system)
         backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)

@@ -149,9 +149,11 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **given: Any) -> Any:
     """Simulate a cluster, or skip the test: it needs a real one."""
     __tracebackhide__ = True
-    from kingslayer.harness.cluster.registry import SIMULATED, backend_name
+    from kingslayer.harness.cluster.registry import SIMULATED, backend_name, find_backend
 
     if backend_name(backend) != SIMULATED:
+        if backend:
+            find_backend(backend)  # a misspelt name must not skip the test
         pytest.skip(NEEDED)
     from kingslayer.harness.cluster.configure import configure
     from kingslayer.harness.plugin.runs import RunWorkload

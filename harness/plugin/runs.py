@@ -83,7 +83,7 @@ class RunWorkload:
             UsageError: a name or an option is wrong.
         """
         __tracebackhide__ = True
-        values = read_options(given | {"workload": workload}, any_range=True)
+        values = read_options(given | {"workload": workload}, any_time=True)
         config = self._configure(values)
         self._runs += 1
         if backend_name(values.get("backend", "")) == SIMULATED:
@@ -116,8 +116,8 @@ class RunWorkload:
         __tracebackhide__ = True
         if not isinstance(system, str):
             raise UsageError(f"system={system!r} is no name", 'write it as a text, such as "my_module:MySystem"')
-        if seeds < 1:
-            raise UsageError(f"seeds={seeds} is not possible", "give 1 or more")
+        if not isinstance(seeds, int) or seeds < 1:
+            raise UsageError(f"seeds={seeds!r} is not possible", "give a whole number from 1 on")
         name, version = split_system(system)
         config = msgspec.structs.replace(config, system=name, version=version, hosts="")
         return self._run(config, lambda config: self._search(config, seeds), "")

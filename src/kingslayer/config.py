@@ -126,14 +126,16 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     replay: str = ""
 
     def __post_init__(self) -> None:
-        """Refuse times and rates that are no number, negative or without end.
+        """Refuse times and rates that are negative or without end. Split faults that are given as one text.
 
         Raises:
             UsageError: there is one.
         """
         for key, option in OPTIONS.items():
             if option.kind is float and not 0 <= (value := getattr(self, option.field)) < math.inf:
-                raise UsageError(f"the {key.replace('_', ' ')} is {value}", "give a finite number")
+                raise UsageError(f"the {key.replace('_', ' ')} is {value}", "give a finite number from 0 on")
+        if isinstance(self.nemesis, str):
+            msgspec.structs.force_setattr(self, "nemesis", split_names(self.nemesis))
 
     def name(self) -> str:
         """Return what the run tests, such as etcd-3.5.1-register."""

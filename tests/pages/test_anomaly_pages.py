@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from kingslayer.clusters.systems.coordinator.system import Coordinator
+from kingslayer.clusters.systems.memory import Memory
 from kingslayer.reports.kinds import kinds, plain_name
 from tests.attacks import bugs
 from tests.pages import anomalies
@@ -18,7 +20,8 @@ def test_the_pages_are_up_to_date() -> None:
 
 
 def test_the_page_of_deliberate_bugs_is_up_to_date() -> None:
-    """It shows what was measured."""
+    """It shows what was measured, and names every bug that can be switched on."""
+    assert [bug for bug in (*Memory.bugs, *Coordinator.bugs) if f"`{bug}`" not in bugs.page()] == []
     assert bugs.PAGE.read_text() == bugs.page()
 
 

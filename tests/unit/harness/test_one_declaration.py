@@ -9,6 +9,7 @@ import click
 import pytest
 from msgspec.structs import replace
 
+import kingslayer
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch.night.plan import Night, series_of
@@ -95,3 +96,16 @@ def test_a_wrong_value_is_refused(given: dict[str, object], told: str) -> None:
 def test_a_list_of_faults_may_have_spaces() -> None:
     """There is one parser for such lists."""
     assert read_options({"nemesis": "partition, kill,none"}) == {"nemesis": ("partition", "kill")}
+
+
+def test_a_program_is_held_to_the_ranges_of_counts(tmp_path: Path) -> None:
+    """Nothing is stored."""
+    with pytest.raises(UsageError, match="concurrency=0 is too small"):
+        kingslayer.run(RunConfig(system="memory", concurrency=0, nemesis="kill, pause"), tmp_path)
+    assert [*tmp_path.iterdir()] == []
+
+
+def test_a_misspelt_backend_does_not_skip_the_test(run_workload) -> None:
+    """Or CI would stay green."""
+    with pytest.raises((UsageError, pytest.skip.Exception), match="unknown backend 'simulatd'"):
+        run_workload(system="memory", backend="simulatd")
