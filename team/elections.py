@@ -12,6 +12,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable
+from math import inf
 from typing import Final
 
 import msgspec
@@ -67,7 +68,7 @@ class Elections:
     async def is_free(self, state: LeaderState) -> bool:
         """Return whether no agent can believe that it leads, in a state that `look` has returned.
 
-        The record keeps when this machine first found the key gone, so a candidate that starts anew loses no time.
+        The record keeps the end of this machine's wait, so a candidate that starts anew loses no time.
         """
         if state.agent or not state.key:
             return not state.key
@@ -75,10 +76,12 @@ class Elections:
 
         def noted(now: LeaderState | None) -> LeaderState:
             now = now or LeaderState(state.name)
-            return msgspec.structs.replace(now, gone_s={here: now_s, **now.gone_s}) if now.key == state.key else now
+            free_s = {here: now_s + (now.lease_s or LEASE_S), **now.free_s}
+            return msgspec.structs.replace(now, free_s=free_s) if now.key == state.key else now
 
-        stored = await self._records.update(_record(state.name), LeaderState, noted)
-        return stored.key == state.key and now_s >= stored.gone_s[here] + (stored.lease_s or LEASE_S)
+        if here not in state.free_s:
+            await self._records.update(_record(state.name), LeaderState, noted)
+        return now_s >= state.free_s.get(here, inf)
 
     async def watch(self, name: str) -> AsyncIterator[LeaderEvent]:
         """Yield who leads now, and then each change; see Team.leader_events."""
@@ -159,8 +162,10 @@ class Elections:
         """
         key = LeasedKey(self._leases, f"team/leader/{name}/{secrets.token_hex(8)}", lease_s, self._now_s)
         at_s = time.time()
-        least = [await records.read(_EPOCH_MIN, int) or 0 for records in (self._records, self._records.of_service())]
-        epoch_min = max(*least, self._epochs.get(name, 0) + 1)
+        least = await asyncio.gather(
+            *(each.read(_EPOCH_MIN, int) for each in (self._records, self._records.of_service()))
+        )
+        epoch_min = max(*(each or 0 for each in least), self._epochs.get(name, 0) + 1)
 
         def taking(now: LeaderState | None) -> LeaderState:
             now = now or LeaderState(name)
@@ -169,7 +174,7 @@ class Elections:
         try:
             await key.create(me)
             state = await self._records.update(_record(name), LeaderState, taking)
-            if state.key == key.name and await key.renew():  # nobody replaces a key that exists
+            if state.key == key.name and await key.begin():  # nobody replaces a key that exists
                 return state, key
         except (OpError, UnreachableError):
             await self.resign(name, key)

@@ -164,7 +164,7 @@ class FileHolds:
             if key.name not in holds and (other := _other(holds, patterns)):
                 await key.remove()
                 return other
-            if not await key.renew():  # nobody removes a hold whose key exists
+            if not await key.begin():  # nobody removes a hold whose key exists
                 raise Indefinite("the lease ended before the hold began")
         except (OpError, UnreachableError, asyncio.CancelledError):
             await self.release(key)

@@ -45,6 +45,7 @@ class LeasedKey:
         self._leases = leases
         self._lease_s = self.ttl_s = lease_s
         self._lease: Any = None
+        self._granted_s = 0.0
         self._belief = Belief(lease_s)
         self._now_s = now_s
         self._reason: HarnessError | None = None
@@ -73,6 +74,7 @@ class LeasedKey:
             OpError: perhaps it does not exist.
         """
         if self._lease is None:
+            self._granted_s = self._now_s()
             lease = await self._leases.once("grant", self._lease_s)
             self._lease, self.ttl_s = lease.id, lease.ttl_s
         try:
@@ -80,6 +82,15 @@ class LeasedKey:
         except Definite:
             self._lease = None
             raise
+        self._belief.confirmed(self._granted_s)
+
+    async def begin(self) -> bool:
+        """Return whether work can begin with a new key. If getting here took long, it is renewed first.
+
+        Raises:
+            OpError: the outcome is unknown.
+        """
+        return self._belief.holds(self._now_s() + self._lease_s * 0.75) or await self.renew()
 
     async def write(self, value: Any) -> None:
         """Change the key's value.

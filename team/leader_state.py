@@ -69,7 +69,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
         terms: the last leaders, the oldest first.
         votes: by agent, the candidate for whom it votes.
         successor: the candidate to whom the lead is to be handed over.
-        gone_s: by machine, when a candidate there found the key gone, on that machine's clock belief.now_s.
+        free_s: by machine, one lease after a candidate there found the key gone, on that machine's clock belief.now_s.
     """
 
     name: str
@@ -85,7 +85,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
     terms: tuple[Term, ...] = ()
     votes: dict[str, str] = {}
     successor: str = ""
-    gone_s: dict[str, float] = {}
+    free_s: dict[str, float] = {}
 
     def taken(self, agent: str, key: str, lease_s: float, at_s: float, epoch_min: int = 0) -> LeaderState:
         """Return the state after an agent was elected."""
@@ -101,7 +101,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
             wish="",
             terms=terms,
             successor="",
-            gone_s={},
+            free_s={},
         )
         return now.after(Event(at_s, epoch, f"{agent} leads"))
 
