@@ -331,7 +331,9 @@ def test_named_files_exist() -> None:
 )
 def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -> None:
     """Everything that a user can choose has a heading, a row of a table or an item of a list in the reference."""
-    entries = re.findall(r"^(?:#+ (.*)|\|([^|]*)|- ([^:.]*))", (ROOT / "docs" / name).read_text(), re.MULTILINE)
+    text = (ROOT / "docs" / name).read_text()
+    entries = re.findall(r"^(?:#+ (.*)|\|([^|]*)|- ([^:.]*))", text, re.MULTILINE)
+    entries += re.findall(r"\| ((?:`[\w-]+`(?:, )?)+) \|$", text, re.MULTILINE)  # a last cell that only lists names
     assert choices() - set(re.findall(r"[\w:-]+", " ".join(map("".join, entries)))) == set()
 
 

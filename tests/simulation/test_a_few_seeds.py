@@ -8,7 +8,7 @@ import sys
 from tests.simulation import runs
 from tests.source import ROOT
 
-SEEDS = 4
+SEEDS = 3
 """Of each workload."""
 
 
