@@ -15,7 +15,7 @@ def flatten(
     keys: list[Any],
     values: list[Any],
 ) -> None:
-    """Take transactions apart. A part is [kind, key, value].
+    """Take transactions apart. A part is [kind, key, value]. As in Elle, a read of null may lack its value.
 
     Args:
         transactions: each a list of parts.
@@ -36,11 +36,11 @@ def flatten(
         parts = _listed(transaction)
         for each in parts:
             part = _listed(each)
-            if len(part) != 3:
+            if len(part) != 3 and (len(part) != 2 or kinds[part[0]] != 1):
                 raise ValueError(part)
             kind[at] = kinds[part[0]]
             keys.append(part[1])
-            value = part[2]
+            value = part[2] if len(part) == 3 else None
             if of_lists and kind[at] == 1:
                 value = [] if value is None else _listed(value)
             values.append(value)

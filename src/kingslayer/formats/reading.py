@@ -104,7 +104,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         invoked, completed = _paired(records, place)
         refuse_contradiction(records, place, invoked, completed)
     refuse_other_values(records, invoked, completed)
-    keys = take_keys(records, invoked, completed, reading.keyed, remarks)
+    keys = take_keys(records, invoked, completed, _keyed(records, invoked, completed, reading), remarks)
     refuse_other_keys(records, invoked, completed, keys)
     _lengthen_reads(records)
     _complete(records, invoked, completed)
@@ -120,6 +120,15 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         order = np.append(np.arange(count, len(records)), order)
     history = _history(records, order, invoked, completed, keys)
     return Imported(history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads)
+
+
+def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Reading) -> bool | None:
+    """Return whether values are [key value]; None: their shape decides. As in elle-cli, sets may hold such pairs."""
+    if reading.keyed is None and reading.model in ("set-full", "set-final"):
+        answers = records.value[completed[_ok(records, completed) & _named(records, invoked, "read")]]
+        if len(answers) and np.all((records.values.first[answers] == ABSENT) & (answers != NULL)):
+            return False
+    return reading.keyed
 
 
 def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:

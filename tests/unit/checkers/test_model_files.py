@@ -96,6 +96,13 @@ def test_a_value_that_nobody_wrote_may_be_the_initial_one(checked: Any, tmp_path
     assert checked(path, "-m list-append --initial [9,0]")["anomalies"][0]["kind"] == "inconsistent order"
 
 
+def test_a_set_may_hold_pairs(checked: Any, tmp_path: Path) -> None:
+    """They look like keys and values. The answers of the reads show which they are."""
+    adds = [("ok", "add", [0, element], [0, element]) for element in range(3)]
+    for answer in ([0, [0, 1, 2]], [[0, 0], [0, 1], [0, 2]]):
+        assert checked(written(tmp_path, *adds, ("ok", "read", [0, None], answer)), "-m set-full")["verdict"] == "valid"
+
+
 def _txn(write: str, empty: Any, full: Any) -> tuple[Any, ...]:
     return "txn", [[write, "x", 1]], "txn", [["r", "x", None]], [["r", "x", empty]], [["r", "x", full]]
 

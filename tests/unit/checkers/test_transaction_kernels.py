@@ -26,15 +26,15 @@ def flat(kernel: Any, transactions: list[Any], *, of_lists: bool = True) -> tupl
 
 
 def test_transactions_become_columns(kernel: Any) -> None:
-    """Null is an empty list if reads are of lists. A tuple is as good as a list."""
-    transactions = [[["append", "x", 1], ("r", "y", None)], [], (["r", "x", [1]],)]
+    """Null, or no value, is an empty list if reads are of lists. A tuple is as good as a list."""
+    transactions = [[["append", "x", 1], ("r", "y")], [], (["r", "x", [1]],)]
     assert flat(kernel, transactions) == ([0, 1, 1], ["x", "y", "x"], [1, [], [1]])
     assert flat(kernel, transactions, of_lists=False) == ([0, 1, 1], ["x", "y", "x"], [1, None, [1]])
 
 
 @pytest.mark.parametrize(
     ("part", "error"),
-    [(["r", "x", 0], TypeError), (["r", "x", ""], TypeError), ("r12", TypeError), (["r", "x"], ValueError),
+    [(["r", "x", 0], TypeError), (["r", "x", ""], TypeError), ("r12", TypeError), (["append", "x"], ValueError),
      (["r", "x", [], 1], ValueError), (["w", "x", 1], KeyError), ([["r"], "x", []], TypeError)],
 )  # fmt: skip
 def test_malformed_parts_are_refused(kernel: Any, part: Any, error: type[Exception]) -> None:
