@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
 from kingslayer.checkers.transactions.cycles import known_cycles
-from kingslayer.checkers.transactions.decision import Decision, decide
+from kingslayer.checkers.transactions.decision import QUICK_STEPS, Decision, decide
 from kingslayer.checkers.transactions.explanation import explained, ruled_out
 from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts
 from kingslayer.checkers.transactions.levels import DECIDED, READ_SKEW, STRONGEST, Level, level, names_in, stronger
@@ -28,9 +28,11 @@ from kingslayer.verdict import Verdict, merge
 EXACT_MAX: Final = 1000
 """Up to so many transactions, the verdict is exact or unknown. Beyond that, a valid one may leave orders open."""
 TIME_LIMIT_S: Final = 60.0
-STEPS_BASE: Final = 20_000_000
-STEPS_PER_TRANSACTION: Final = 200
-"""Without a time limit, the search of a longer history gets STEPS_BASE steps, and so many for each transaction."""
+LONG: Final = 20_000
+STEPS: Final = LONG * QUICK_STEPS
+STEPS_PER_TRANSACTION: Final = 40
+"""Without a time limit, the search of a longer history gets STEPS, which take a few seconds. From LONG transactions on,
+it gets so many steps for each, and takes about as long as the rest of the check."""
 
 _ENGINE: Final = "cycles of dependencies"
 _REASONS_MAX: Final = 5
@@ -101,14 +103,15 @@ class ListAppend:
         deadline_s = time.monotonic() + (self._time_limit_s or TIME_LIMIT_S)
         with without_collections():
             transactions = transactions_of(history, self.write)._replace(**self._given)
-            is_exact = self._time_limit_s is not None or len(transactions.rows) <= EXACT_MAX
-            steps = STEPS_BASE + STEPS_PER_TRANSACTION * len(transactions.rows)
+            count = len(transactions.rows)
+            is_exact = self._time_limit_s is not None or count <= EXACT_MAX
+            steps = STEPS if count < LONG else STEPS_PER_TRANSACTION * count
             effort = Effort(deadline_s=deadline_s) if is_exact else Effort(steps, deadline_s)
             verdict = merge(self._verdict(transactions, name, effort, is_exact) for name in self._needed())
         return replace(verdict, anomalies=_unique(verdict.anomalies), reasons=_unique(verdict.reasons))
 
     def _needed(self) -> list[str]:
-        """Return the levels that no other one implies. One that is checked in part says so, and is always needed."""
+        """Return the levels that no other one implies. Of one that is checked in part, the stronger level counts."""
         names = [*self._levels]
         for name in [*names][::-1]:
             decided = DECIDED.get(stronger(name), self._levels[name])
@@ -204,4 +207,4 @@ def _open(transactions: Transactions, level: Level, decision: Decision) -> str:
     count = len(transactions.rows)
     what = "whether some order of the writes explains all reads" if READ_SKEW in level.cycles else "what reads must see"
     event = transactions.operation(min(int(np.min(decision.near)), count - 1)).invocation.index
-    return f"it stayed open {what}: the search ended near event {event}. A longer --time-limit lets it go on"
+    return f"it stayed open {what}: the search ended near event {event}. With --time-limit SECONDS, it goes on"

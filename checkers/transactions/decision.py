@@ -67,7 +67,7 @@ def _searched(order: WriteOrder, transactions: Transactions, level: Level, effor
     leave fewer choices, and an order that fits one of them fits this level too.
     """
     quick = effort._replace(steps=min(effort.steps, QUICK_STEPS * len(transactions.rows)))
-    if (status := order.search(quick)) != "unknown":
+    if (status := order.search(quick)) != "unknown" or quick == effort:
         return status
     in_sessions = level._replace(order=level.order or Edge.PROCESS)
     for stronger in (in_sessions, level._replace(cycles=DECIDED["serializable"].cycles)):

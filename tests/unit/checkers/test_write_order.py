@@ -108,7 +108,7 @@ def test_a_long_history_says_what_stayed_open(monkeypatch: pytest.MonkeyPatch) -
     history = history_of(simulated(Random(5), "w", "serializable", 200))
     for level in ("serializable", "causal-cerone"):
         assert RwRegister(level, time_limit_s=1e-9).check(history).status == "unknown"
-    for name, value in (("EXACT_MAX", 100), ("STEPS_BASE", 0), ("STEPS_PER_TRANSACTION", 0)):
+    for name, value in (("EXACT_MAX", 100), ("STEPS", 0)):
         monkeypatch.setattr(checker, name, value)
     verdict = RwRegister("serializable").check(history)
     assert verdict.status == "valid"
