@@ -170,3 +170,25 @@ def test_levels_come_after_those_that_they_imply() -> None:
     assert not any(one.implies(other) for one, other in combinations(DECIDED.values(), 2))
     assert all(map(needs_real_time, ("", "linearizable", "causal,strong-PL-2")))
     assert not needs_real_time("[:serializable :causal]")
+
+
+def test_a_long_history_is_judged_by_its_witnesses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They name the levels that are ruled out. Pruning alone finds the anomaly, also far from where it looks first."""
+    monkeypatch.setattr(checker, "EXACT_MAX", 10)
+    monkeypatch.setattr(decision, "QUICK_STEPS", 0)
+    others: list[list[list[Any]]] = [[["w", number, 1]] for number in range(40)]
+    verdict = RwRegister("serializable").check(each(HALF[0], *others[:20], HALF[1], *others[20:], HALF[2]))
+    assert [len(anomaly.witness) for anomaly in verdict.anomalies] == [6]
+    assert verdict.reasons == ("the history rules out read-atomic and every stronger level",)
+
+
+def test_a_write_of_the_initial_value_decides_nothing() -> None:
+    """A read of it may have seen either one."""
+    verdict = RwRegister(initial=0).check(each([["w", "x", 0]], [["r", "x", 0]]))
+    assert (verdict.status, verdict.reasons) == ("unknown", ('0 was written to "x", and it is also the initial value',))
+
+
+def test_many_updates_of_one_version_are_one_lost_update() -> None:
+    """Two of them prove it."""
+    history = each(*([["r", "x", None], ["w", "x", value]] for value in (1, 2, 3)))
+    assert [anomaly.kind for anomaly in RwRegister("cursor-stability").check(history).anomalies] == ["lost update"]
