@@ -102,8 +102,9 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     writes = writes[facts.committed[number[writes]]]
     write_of = np.full(int(visit[-1]) + 1, -1)
     write_of[visit[writes]] = writes
-    earlier = reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
-    facts.graph.add(table.writer[version[earlier]], number[earlier], Edge.WW, key[earlier])
+    _order_by_reads(
+        table, facts, visit, reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
+    )
     is_written = write_of >= 0
     is_update = is_written[visit[reads]] & is_first[reads]
     if INTERNAL not in level.others:  # who saw several versions may have replaced any of them
@@ -125,6 +126,18 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     old = np.concatenate([version[updates], initial[key[others]], version[writes[before]]])
     newer = np.concatenate([number[updates], number[others], number[writes[after]]])
     facts.depend(Versions(key_of, table.writer, number[reads], version[reads], old, newer), is_update)
+
+
+def _order_by_reads(table: _Table, facts: Facts, visit: Numbers, reads: Numbers) -> None:
+    """Add the order of writes that follows from reads of a committed version before the reader's last write.
+
+    That version came before this write. If the reader had written the key before, the version had replaced that write.
+    """
+    writer, reader, key = table.writer[table.version[reads]], table.number[reads], table.key[reads]
+    facts.graph.add(writer, reader, Edge.WW, key)
+    last_write = np.maximum.accumulate(np.where(table.is_read, -1, np.arange(len(visit))))[reads]
+    is_between = (last_write >= 0) & (visit[last_write] == visit[reads])
+    facts.graph.add(reader[is_between], writer[is_between], Edge.WW, key[is_between])
 
 
 def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbers, level: Level) -> Numbers:

@@ -135,6 +135,15 @@ def test_each_version_of_a_register_must_be_committed() -> None:
     assert [anomaly.kind for anomaly in checker.check(replaced).anomalies] == ["intermediate read (G1b)"]
 
 
+@pytest.mark.parametrize("level", ["read-uncommitted", "read-committed"])
+def test_a_foreign_version_between_two_writes_is_a_write_cycle(level: str) -> None:
+    """Before both writes, or after both, it is allowed."""
+    for place, kinds in ((0, []), (1, ["write cycle (G0)"]), (2, [])):
+        parts: list[list[Any]] = [["w", "x", 7], ["w", "x", 8]]
+        parts.insert(place, ["r", "x", 6])
+        assert [anomaly.kind for anomaly in RwRegister(level).check(each(parts, [["w", "x", 6]])).anomalies] == kinds
+
+
 def test_elements_of_any_kind() -> None:
     """Elements can be lists, and true is not 1."""
     appends: list[list[Any]] = [["append", "x", [1]], ["append", "x", True], ["append", "x", 1]]

@@ -177,6 +177,8 @@ def _explains(level: str, write: str, order: Sequence[Tried], tried: Sequence[Tr
     for place, each in enumerate(order):
         for at, (f, key, value) in enumerate(each.parts):
             if f == "r" and each.outcome == "ok":
+                if write == "w" and _is_interleaved(order, place, at):
+                    return False
                 if "uncommitted" in level:
                     if not _fits_dirty(write, order, tried, place, at):
                         return False
@@ -196,6 +198,14 @@ def _explains(level: str, write: str, order: Sequence[Tried], tried: Sequence[Tr
         for known in _known(level, order, reads, read)
         if known >= 0 and _written(order[known], read.key)
     )
+
+
+def _is_interleaved(order: Sequence[Tried], place: int, at: int) -> bool:
+    """Return whether a read between two writes of its transaction to a register saw the version of another one."""
+    each = order[place]
+    _, key, value = each.parts[at]
+    is_between = 0 < len(_written(each, key, at)) < len(_written(each, key))
+    return is_between and any(_written(other, key)[-1:] == [value] for other in order if other is not each)
 
 
 def _source(write: str, order: Sequence[Tried], place: int, at: int) -> int | None:
