@@ -23,6 +23,7 @@ from kingslayer.checkers.transactions.search import Effort
 from kingslayer.errors import UsageError
 from kingslayer.history import History
 from kingslayer.lines import without_collections
+from kingslayer.op import freeze
 from kingslayer.verdict import Verdict, merge
 
 EXACT_MAX: Final = 1000
@@ -99,10 +100,12 @@ class ListAppend:
 
         Raises:
             HistoryError: an operation is no such transaction.
+            UsageError: the initial value seems to give each key a value of its own.
         """
         deadline_s = time.monotonic() + (self._time_limit_s or TIME_LIMIT_S)
         with without_collections():
             transactions = transactions_of(history, self.write)._replace(**self._given)
+            _refuse_initial_by_key(transactions)
             count = len(transactions.rows)
             is_exact = self._time_limit_s is not None or count <= EXACT_MAX
             steps = STEPS if count < LONG else STEPS_PER_TRANSACTION * count
@@ -193,6 +196,16 @@ def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], 
         transactions = transactions.only(transactions.numbers_of(events))
     names = ruled_out(transactions, level(name), effort.deadline_s) or [name]
     return f"the history rules out {', '.join(names)} and every stronger level"
+
+
+def _refuse_initial_by_key(transactions: Transactions) -> None:
+    """Refuse an object of keys and their values. As the value of every key, it would make each first read wrong."""
+    initial, parts = transactions.initial, transactions.parts
+    if not isinstance(initial, dict) or freeze(initial) in map(freeze, parts.values):
+        return
+    if {name.lstrip(":") for name in initial} & {str(key).lstrip(":") for key in parts.keys}:
+        hint = "for different values, put a transaction that writes them at the beginning of the history"
+        raise UsageError("--initial is the one value that every key held, and not an object of keys", hint)
 
 
 def _strange(transactions: Transactions, facts: Facts) -> list[str]:

@@ -342,7 +342,7 @@ class History:
         """
         shown = why or json.dumps(event.value, ensure_ascii=False)[:200]
         message = f"{self.source}: event {event.index}: {event.f} {event.type} has a malformed value: {shown}"
-        return HistoryError(message, "docs/reference-workloads.md shows the values: was it another workload?")
+        return HistoryError(message, "docs/reference-models.md shows the values: is it another model?")
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:
         """Whether each fault was verified."""

@@ -42,6 +42,7 @@ class _Map:
     place: Place
     known: dict[str, Any] = field(default_factory=dict)
     others: dict[str, Any] = field(default_factory=dict)
+    has_raised: bool = False
 
     def lacks(self, member: str, reason: str = "") -> HistoryError:
         """Return the error of a missing member, which may be there under another name."""
@@ -122,6 +123,8 @@ class Maps:
             name = written if written in known else plain_name(written)
             if name in renames:
                 renamed.append((renames[name], value))
+            elif name == "exception" and value:
+                found.has_raised = True
             elif name not in known:
                 if value is not None and name not in self._harmless:
                     found.others[name] = value
@@ -164,7 +167,8 @@ class Maps:
         elif found.others:
             raise found.lacks("type", "the operation has no type")
         else:
-            outcome = "ok" if "end" in found.known and not found.known.get("error") else "info"
+            has_error = found.has_raised or found.known.get("error")
+            outcome = "ok" if "end" in found.known and not has_error else "info"
         if outcome == "ok" and found.known.get("output") is False and self._f(found) not in ANSWERS:
             raise found.place.error("the operation is ok, but returned false", "if it failed, give it the type fail")
         start = self._time(found, "start")
@@ -172,6 +176,8 @@ class Maps:
         if end is None and outcome == "ok":
             raise found.lacks("end", "the operation is ok, but has no end")
         assert start is not None
+        if end is not None and end < start:
+            raise found.place.error("the operation ends before it begins", "if it never ended, leave its end out")
         found.known.pop("index", None)  # it numbers the operations, and not their events
         self._operations.append((start, start if end is None else end, outcome, found))
 

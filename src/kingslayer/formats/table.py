@@ -31,6 +31,7 @@ _NO_ROW: Final = re.compile(r"#.*|\(\d+ rows?\)|[-+=|: ]+|\x1a", re.DOTALL)  # a
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA: Final = re.compile(r"-?[0-9]+,[0-9]+(?:[eE][+-]?[0-9]+)?")
 _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
+_ROUNDED: Final = re.compile(r"-?[1-9](?:[.,][0-9]{1,5})?E\+[1-9][0-9]")  # how spreadsheets save 12 digits or more
 _SQL_ARRAY: Final = re.compile(r"\{[^{}:]+\}")
 _SPREADSHEET_ERRORS: Final = frozenset(("#DIV/0!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"))
 _NAMES: Final = ("type", "f", "error")
@@ -94,6 +95,9 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             raise Place(file.path, line).error(f"a cell is the error {lost} of a spreadsheet", "restore its value")
         maps.add(line, {name: column[cell] for name, column, cell in zip(names, columns, cells, strict=False)})
     for column in columns:
+        if cell := column.rounded():
+            reason = f"{file.path}: a spreadsheet rounded the {column.member} {cell}, so different numbers look equal"
+            raise HistoryError(reason, "check the original file, or import the column into the spreadsheet as text")
         if cell := column.doubtful():
             reason = f"{file.path}: the {column.member} {cell} may have decimals, or a separator of thousands"
             raise HistoryError(reason, "save the table without separators of thousands, or with more decimals")
@@ -133,6 +137,8 @@ class _Column(dict[str, Any]):
         return value
 
     def _read(self, text: str) -> Any:
+        if self.member == "error" and not _WORDS.get(text.lower(), True):
+            return None
         if self.member in _NAMES:
             return None if text in ("", "NULL", "\\N") else text
         if text.lower() in _WORDS:
@@ -142,6 +148,11 @@ class _Column(dict[str, Any]):
         if _SQL_ARRAY.fullmatch(text):
             return [self._read(item.strip()) for item in text[1:-1].split(",")]
         return _value(text) if text[0] in '[{("#' or _NUMBER.fullmatch(text) else text
+
+    def rounded(self) -> str:
+        """Return a cell such as 1.7E+18 if the column is a member; else ""."""
+        cells = (cell.strip() for cell in self if self.member in MEMBERS)
+        return next(filter(_ROUNDED.fullmatch, cells), "")
 
     def doubtful(self) -> str:
         """Return a time such as 1,234 if the column also has times such as 999, and no other decimals; else ""."""

@@ -52,7 +52,8 @@ def test_each_read_has_the_usual_accounts_and_total(seen: Any, kinds: list[str])
 def test_each_key_is_a_bank_of_its_own() -> None:
     """Only a given total holds for all of them."""
     history = reads({"a": 5}, {"b": -6}, keys="xy")
-    assert Bank().check(history).status == "valid"
+    assert Bank().check(history).status == "unknown"
+    assert Bank().check(reads(*2 * [{"a": 5}, {"b": -6}], keys="xyxy")).status == "valid"
     assert [anomaly.witness for anomaly in Bank(total_amount=5).check(history).anomalies] == [(3, 4)]
 
 

@@ -136,6 +136,7 @@ ANSWERS = {"keyspace": {"revision": 2, "parts": [["put", "x", 1]]}, "kafka": [["
 def test_no_model_passes_without_evidence(model: str, checked: Any, tmp_path: Path) -> None:
     """A write needs a successful read after it. Of locks and ids, each success is evidence."""
     args = f"-m {model.replace(':N', ':1')} --nil-is-a-value --no-keyed"
+    args += " --total-amount 1" if model == "bank" else ""
     if model in EVIDENCE:
         write, value, read, asked, before, after = EVIDENCE[model]
         first, answer = [("ok", write, value, ANSWERS.get(model, value))], after
