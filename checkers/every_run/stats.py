@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final, SupportsInt
 
@@ -65,8 +65,8 @@ class Stats:
     """Enough operations succeeded for a verdict to mean anything.
 
     Detects: a run in which hardly anything succeeded, in which one kind of operation never did, although clients tried
-    it often, or in which nothing was read. Such a run is unknown, whatever the other checkers say, and never invalid.
-    The runner reports it as an error, with `shortfall` as the reason.
+    it often, or in which nothing was read or written. Such a run is unknown, whatever the other checkers say, and never
+    invalid. The runner reports it as an error, with `shortfall` as the reason.
 
     Cannot detect: anything about the values.
 
@@ -110,9 +110,18 @@ class Stats:
         elif ok < invoked * self._min_ok_ratio:
             needed = f"{100 * self._min_ok_ratio:g} %"
             reasons.insert(0, f"only {share} of {invoked:,} operations succeeded, and a verdict needs {needed}{why}")
-        if not reasons and (reason := unread(history)):
+        if not reasons and (reason := unread(history) or _unwritten(history, table)):
             reasons.append(reason)
         return tuple(reasons)
+
+
+def _unwritten(history: History, table: Mapping[str, OpCounts]) -> str:
+    """Return why the reads of a history say nothing: all else failed. Empty if anything else may have happened."""
+    changes = {f: counts for f, counts in table.items() if f != "read" and counts.invoke}
+    if changes.keys().isdisjoint(GIVES) or any(counts.fail < counts.invoke for counts in changes.values()):
+        return ""
+    why = _common_error(history, [*changes])
+    return f"every {' and '.join(changes)} operation failed, so the reads had nothing to show{why}"
 
 
 def _common_error(history: History, fs: Sequence[str]) -> str:

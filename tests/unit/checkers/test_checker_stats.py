@@ -74,6 +74,14 @@ def test_values_that_nobody_read_prove_nothing() -> None:
     assert Stats().check(_history(write={"ok": 60}, read={"ok": 1})).status == "valid"
 
 
+def test_reads_prove_nothing_if_every_write_failed() -> None:
+    """A short run against a server that refuses all changes is unknown; a change that may have happened is enough."""
+    verdict = Stats().check(_history(write={"fail": 20}, cas={"fail": 20}, read={"ok": 60}))
+    assert verdict.reasons == ("every write and cas operation failed, so the reads had nothing to show",)
+    for outcome in ("ok", "info"):
+        assert Stats().check(_history(write={"fail": 20}, cas={outcome: 1}, read={"ok": 60})).status == "valid"
+
+
 @pytest.mark.parametrize(
     ("parts", "tells"),
     [([["w", "x", 1]], False), ([[":w", "x", 1]], False), ([["w", "x", 1], ["r", "x", 1]], True), (None, True)],
