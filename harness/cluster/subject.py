@@ -156,5 +156,5 @@ class ClusterSubject(Subject):
         if summary.verdict != "invalid" or not is_users(self._cluster.system):
             return summary
         command = f"`kingslayer try {command_line([self.config.system])}`"
-        doubt = f"clients that send a request twice can cause anomalies, too: {command} shows whether yours do"
+        doubt = f"clients that misread answers or send a request twice cause anomalies, too: {command} checks yours"
         return msgspec.structs.replace(summary, reasons=(*summary.reasons, doubt))

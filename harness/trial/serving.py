@@ -61,11 +61,12 @@ def note(calls: Calls, answers: Answers) -> None:
     if len(serving) == len(answers):
         calls.proved.append("every node serves")
     elif serving and followers:
-        calls.proved.append(f"only the leader serves: {', '.join(followers)} raised NotLeader")
+        calls.proved.append(f"only the leader serves: {', '.join(followers)} answered that they do not lead")
     if serving and others:
         first = next(iter(others.values()))
         calls.skipped.append(
             f"{serving[0]} served, but {', '.join(others)} did not: "
             f"{first.error if isinstance(first, OpError) else describe(first)}. If only the leader serves, raise "
-            "kingslayer.NotLeader on the other nodes. Otherwise most clients stay with them, and a run tests little"
+            "kingslayer.NotLeader on the other nodes; in a description or a client program, that is not_leader. "
+            "Otherwise most clients stay with them, and a run tests little"
         )

@@ -345,6 +345,7 @@ def test_followers_that_do_not_say_why_they_refuse_get_advice(monkeypatch):
     calls = tried("memory", 3, followers="refuse")["register"]
     assert not any(calls.mistakes.values())
     assert "raise kingslayer.NotLeader" in calls.skipped[0]
+    assert "not_leader" in calls.skipped[0]
 
 
 class OneNodeOnly(Memory):
