@@ -60,7 +60,7 @@ def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
     assert "other anomalies" not in found.stderr
     refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
     assert refused.returncode == 2
-    assert "add --backend memory" in refused.stderr
+    assert "add --backend simulated" in refused.stderr
 
 
 def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
