@@ -9,15 +9,17 @@ from __future__ import annotations
 import os
 import platform
 import secrets
+import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kingslayer.clusters.backends import engine, engine_runs
+from kingslayer.clusters.backends import engine, engine_runs, leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.fetch import progress
@@ -93,6 +95,7 @@ def container(image: str, program: str, *arguments: str) -> Iterator[str]:
     Raises:
         SourceError: the engine refuses it.
     """
+    leftovers.sweep(docker=True)
     run_id = secrets.token_hex(4)
     active = ActiveRun(run_id)
     try:
@@ -114,9 +117,20 @@ def _inspect(name: str) -> dict[str, Any]:
 
 
 def _export(created: str, folder: Path) -> None:
-    """Write the files of a container into a folder. They belong to this user, and devices are left out."""
-    tar = ["tar", "-x", "--no-same-owner", "--anchored", "--exclude=dev/*", "-C", str(folder)]
-    with subprocess.Popen(["docker", "export", created], stdout=subprocess.PIPE) as export:  # noqa: S603, S607
-        done = subprocess.run(tar, stdin=export.stdout, capture_output=True, errors="replace")  # noqa: S603
-    if done.returncode or export.returncode:
-        raise SourceError(done.stderr.strip().partition("\n")[0] or "docker export failed")
+    """Write the files of a container into a folder. They belong to this user, and devices are left out.
+
+    The data passes through this process. Otherwise tar would go on writing after a `kill -9` of it.
+    """
+    argv = ["tar", "-x", "--no-same-owner", "--anchored", "--exclude=dev/*", "-C", str(folder)]
+    with tempfile.TemporaryFile("w+", errors="replace") as errors:
+        with (
+            suppress(BrokenPipeError),  # tar has ended, and says why
+            subprocess.Popen(["docker", "export", created], stdout=subprocess.PIPE, stderr=errors) as export,  # noqa: S603, S607
+            subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=errors) as tar,  # noqa: S603
+        ):
+            assert export.stdout is not None
+            assert tar.stdin is not None
+            shutil.copyfileobj(export.stdout, tar.stdin)
+        if tar.wait() or export.wait():
+            errors.seek(0)
+            raise SourceError(errors.readline().strip() or "docker export failed")

@@ -111,7 +111,9 @@ def _as_typed(option: Option, value: Any, folder: Path) -> Any:
     """Return a value of the file in `folder` as it would come from the command line."""
     if option.kind is dict:
         return {name: str(each) for name, each in msgspec.convert(value, dict[str, str | int | float]).items()}
-    return str(folder / value) if option.is_path and (folder / value).is_file() else value
+    if option.is_path and ((folder / value).is_file() or ("/" in value and (folder / value).is_dir())):
+        return str(folder / value)
+    return value
 
 
 def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:
