@@ -99,9 +99,9 @@ def test_a_program_that_does_not_end_is_refused(line: str, monkeypatch: pytest.M
 def test_a_file_that_is_no_program_is_refused(content: bytes | None, cause: str) -> None:
     """The message names it."""
     if content is not None:
-        Path("file").write_bytes(content)
-    with pytest.raises(UsageError, match=f"file.* {cause}"):
-        system("etcd", binary="file")
+        Path("built").write_bytes(content)
+    with pytest.raises(UsageError, match=f"built.* {cause}"):
+        system("etcd", binary="built")
 
 
 @pytest.mark.parametrize(
