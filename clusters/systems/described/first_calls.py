@@ -1,6 +1,6 @@
 """Calls each facet on the new cluster, so that a wrong description is an error, and does not look like a stuck server.
 
-Only that an answer comes is checked. Whether it is the right one is for the run to judge.
+Only that an answer comes is checked, and that a register is ever read. The run judges the answers.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ PATIENCE_S: Final = 15.0
 CALL_S: Final = 3.0
 PAUSE_S: Final = 0.1
 TTL_S: Final = 3.0
+READS_MAX: Final = 50
 
 Call = Callable[..., Awaitable[Any]]
 """Calls the method with this name, with the further arguments."""
@@ -32,7 +33,11 @@ async def _register(call: Call, key: str) -> None:
     await call("write", key, 1)
     with suppress(AnsweredNo):
         await call("cas", key, 1, 2)
-    await call("read", key)
+    for _ in range(READS_MAX):  # reads may be stale for a while
+        if await call("read", key) is not None:
+            return
+        await asyncio.sleep(PAUSE_S)
+    raise _NeverRead("it does not find a key that was written")
 
 
 async def _lock(call: Call, key: str) -> None:
@@ -88,7 +93,7 @@ async def require_answers(name: str, make: FacetFactory, nodes: Sequence[Node], 
             if loop.time() >= end_s or (client.method == "open" and isinstance(error, _NoAnswer)):
                 what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {error}"
                 hint = "correct the client; if this answer means no, such as for a missing key, list it under no"
-                raise ContractError(what, _NoAnswer.hint if isinstance(error, _NoAnswer) else hint) from None
+                raise ContractError(what, error.hint if isinstance(error, _NoAnswer | _NeverRead) else hint) from None
         finally:
             await client.facet.close()
         await asyncio.sleep(PAUSE_S)
@@ -96,6 +101,10 @@ async def require_answers(name: str, make: FacetFactory, nodes: Sequence[Node], 
 
 class _NoAnswer(OSError):
     hint = "check the port; a client program must answer each line with one line, and flush its stdout"
+
+
+class _NeverRead(OSError):
+    hint = "check that read and write name the same key; a wrong address may also answer that there is no such key"
 
 
 class _Client:

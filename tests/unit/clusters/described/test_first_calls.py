@@ -1,0 +1,37 @@
+"""The first calls on a described cluster tell a wrong description from a wrong server."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from kingslayer.clusters.systems.described.first_calls import require_answers
+from kingslayer.errors import ContractError
+from tests import virtual_time
+
+
+class Lagging:
+    """A register whose first reads find nothing."""
+
+    def __init__(self, misses):
+        self.misses = misses
+
+    async def read(self, key):
+        self.misses -= 1
+        return None if self.misses >= 0 else 2
+
+    async def write(self, *_):
+        pass
+
+    open = cas = close = write
+
+
+@pytest.mark.parametrize(
+    ("misses", "expected"), [(10, nullcontext()), (1000, pytest.raises(ContractError, match="does not find a key"))]
+)
+def test_a_read_that_never_finds_a_key_is_a_mistake_of_the_description(misses, expected):
+    """A misspelt address answers 404 for ever. Reads that only lag are for the run to judge."""
+    with expected:
+        virtual_time.run(require_answers("register", lambda *_: Lagging(misses), [SimpleNamespace(name="n1")], "file"))
