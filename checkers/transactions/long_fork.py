@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any
 
+from kingslayer import forwarding
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.transactions.records import transactions_of
@@ -67,3 +68,6 @@ def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:
             mine, theirs = (show(thaw(min(keys, key=str))) for keys in (fewer - more, more - fewer))
             summary = f"{one.who} saw the write to {mine} and not that to {theirs}, and {other.who} saw the opposite"
             yield Finding("read skew (G-nonadjacent)", summary, events_of(one, other))
+
+
+forwarding.restore(__name__)

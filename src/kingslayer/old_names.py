@@ -203,7 +203,7 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.protocols:Probe": Adapted("kingslayer.parts:Arrivals", "Probe"),
     # c82282b
     "kingslayer.config:MAELSTROM": "kingslayer.harness.maelstrom.options:SYSTEM",
-    "kingslayer.checkers.transactions.invariants:Bank": "kingslayer.checkers.transactions.bank:Bank",
+    "kingslayer.checkers.transactions.long_fork:Bank": "kingslayer.checkers.transactions.bank:Bank",
     "kingslayer.harness.cluster:Cluster": "kingslayer.harness.cluster.cluster:Cluster",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.

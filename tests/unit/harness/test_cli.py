@@ -90,9 +90,9 @@ ERRORS = [
     (("run", "memory", "--nodes", "1", "--nemesis", "partition"), 2, "partition"),
     (("run", "memory", "--colour"), 2, "No such option"),
     (("run", "memory", "--schedule", "nothing.json"), 2, "nothing.json"),
-    (("run", "memory", "--schedule", "file"), 2, "file: not a schedule"),
+    (("run", "memory", "--schedule", "file"), 2, "file: not JSON"),
     (("run", "memory", "--store", "file/store"), 4, "cannot write file/store"),
-    (("run",), 2, "Missing argument 'SYSTEM'"),
+    (("run",), 2, "no SYSTEM was given"),
     (("check",), 2, "Missing argument 'PATH...'"),
     (("check", "nothing"), 2, "nothing: no such file or folder"),
     (("check", "h.jsonl"), 2, "which model"),
@@ -134,6 +134,7 @@ def test_a_valid_run_and_all_that_can_be_done_with_it(kingslayer: Kingslayer) ->
     assert (said.code, printed["verdict"], printed["seed"]) == (0, "valid", 3)
     assert printed["faults"] == [{"kind": "pause", "verified": True}]
     assert list(printed) == [
+        "format",
         "verdict", "anomalies", "ops", "faults", "coverage", "engine", "proved", "seconds", "seed", "store", "error",
         "shortfall", "reasons", "interrupted",
     ]  # fmt: skip

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import shlex
 
 import msgspec
 import pytest
@@ -13,6 +12,7 @@ from hypothesis import strategies as st
 from kingslayer.config import RunConfig, Schedule, Step, When
 from kingslayer.errors import UsageError
 from kingslayer.harness.cli import run
+from kingslayer.quoting import command_line
 
 words = st.text(st.characters(min_codepoint=33, max_codepoint=382, exclude_categories=["Cs", "Cc"]), min_size=1)
 names = st.text("abcdefgh-", min_size=1, max_size=8).filter(lambda name: name[0] != "-" and name != "none")
@@ -40,8 +40,9 @@ configs = st.builds(
 
 @given(configs)
 def test_the_command_parses_back(config: RunConfig) -> None:
-    """Whatever was run, the printed command line asks for exactly that, quoted for a shell."""
-    program, command, *arguments = shlex.split(config.command())
+    """Whatever was run, the words of its command ask for exactly that. The line quotes them for a shell."""
+    program, command, *arguments = config.words()
+    assert config.command() == command_line(config.words())
     assert (program, command) == ("kingslayer", "run")
     flags = run.run.make_context("run", arguments).params
     assert run.config(flags.pop("system"), flags) == config

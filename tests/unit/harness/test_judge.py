@@ -170,7 +170,7 @@ def test_an_interrupted_check_keeps_what_it_found(before: Fixed, verdict: str, c
     assert judge(GOOD, [Ponders("valid")]).reasons[0].endswith("repeat them with the same command")
 
 
-@pytest.mark.parametrize("error", [ValueError("bug"), RecursionError(), MemoryError(), KeyError("k"), AssertionError()])
+@pytest.mark.parametrize("error", [ValueError("bug"), RecursionError(), KeyError("k"), AssertionError()])
 def test_a_checker_that_crashes_is_unknown(error: Exception) -> None:
     """It says nothing of the history: never valid, and it never hides what others found; its traceback is told."""
     told: list[str] = []
@@ -179,6 +179,13 @@ def test_a_checker_that_crashes_is_unknown(error: Exception) -> None:
     assert any("the checker crashes crashed: " + type(error).__name__ in reason for reason in summary.reasons)
     assert "Traceback" in told[0]
     assert judge(GOOD, [Crashes(error), INVALID]).verdict == "invalid"
+
+
+def test_a_checker_without_memory_is_unknown() -> None:
+    """That is a limit, and no crash."""
+    summary = judge(GOOD, [VALID, Crashes(MemoryError())])
+    assert summary.verdict == "unknown"
+    assert "the checker crashes needs more memory than this process may use" in summary.reasons
 
 
 def test_an_error_of_the_user_s_own_is_passed_on() -> None:

@@ -74,7 +74,9 @@ def test_a_schedule_is_held_to_what_the_backend_can() -> None:
     """A fault that the backend cannot have is refused before the run starts, with the reason."""
     step = Step(fault=0, kind="clock", start_s=1, stop_s=2, params=ONE | {"shape": "drift", "rate": 0.1})
     check_possible(Schedule(()), CONFIG, MemoryBackend("0"), Memory())
-    with pytest.raises(UsageError, match="no clock with memory on the backend memory: nodes in memory have no clock"):
+    with pytest.raises(
+        UsageError, match="no clock with memory on the backend simulated: nodes in memory have no clock"
+    ):
         check_possible(Schedule((step,)), CONFIG, MemoryBackend("0"), Memory())
     with pytest.raises(UsageError, match="no client processes with the backend memory"):
         check_possible(Schedule(()), RunConfig(system="memory", client_processes=2), MemoryBackend("0"), Memory())

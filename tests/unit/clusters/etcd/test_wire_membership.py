@@ -32,7 +32,7 @@ def test_members_are_read() -> None:
     added = field(1, 9) + field(3, b"http://c:1") + field(5, 1)
     reply = field(1, field(2, 7)) + field(2, started) + field(2, added)
     assert list_reply(reply) == [
-        ClusterMember(7, "n1", ("http://a:1", "http://b:1")),
+        ClusterMember(7, "n1", ("http://a:1", "http://b:1"), ("http://a:2",)),
         ClusterMember(9, "", ("http://c:1",)),
     ]
     assert list_reply(b"") == []

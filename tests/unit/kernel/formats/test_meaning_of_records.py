@@ -169,7 +169,7 @@ _VALUES = st.recursive(
     | st.booleans()
     | st.integers(-(2**70), 2**70)
     | st.floats(allow_nan=False, allow_infinity=False)
-    | st.text(max_size=4),
+    | st.text(st.characters(exclude_categories=["Cc", "Cs"], include_characters="\n\t"), max_size=4),
     lambda inner: st.lists(inner, max_size=3),
     max_leaves=6,
 )
