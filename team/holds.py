@@ -24,7 +24,7 @@ from kingslayer.team.belief import machine
 from kingslayer.team.calls import LOG, Calls, UnreachableError
 from kingslayer.team.keeping import LeasedKey, LeaseLostError
 from kingslayer.team.limits import LEASE_S, NAMES_MAX
-from kingslayer.team.patterns import choices_of, conflict
+from kingslayer.team.patterns import choices_of, conflict, cover_of
 from kingslayer.team.records import Records
 
 HOLDS: Final = "holds"
@@ -41,10 +41,11 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
     """Files that an agent holds.
 
     Attributes:
-        pattern: of their paths.
+        pattern: of their paths. With several patterns it is one that covers them all, because an agent of release 0.1
+            reads no other one, and drops the others when it writes the record.
         agent: that holds them.
         since_s: the time of day on its machine, in seconds since 1970.
-        more: further patterns.
+        several: the patterns, if there is more than one.
         lease_s: of its key.
         machine, pid: of the agent's process; see belief.machine.
         gone_s: by machine, when an agent there found the key gone, on that machine's clock belief.now_s. It is stored
@@ -54,7 +55,7 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
     pattern: str
     agent: str
     since_s: float
-    more: tuple[str, ...] = ()
+    several: tuple[str, ...] = ()
     lease_s: float = LEASE_S
     machine: str = ""
     pid: int = 0
@@ -63,7 +64,7 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def patterns(self) -> tuple[str, ...]:
         """All patterns."""
-        return self.pattern, *self.more
+        return self.several or (self.pattern,)
 
     def meets(self, patterns: Collection[str]) -> bool:
         """Return whether a file can belong to this hold and to one of these patterns."""
@@ -152,7 +153,8 @@ class FileHolds:
         if other := _other(await self.standing(), patterns):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
-        mine = Hold(patterns[0], self._me, time.time(), tuple(patterns[1:]), lease_s, machine(), pid or os.getpid())
+        pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
+        mine = Hold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
 
         def enter(now: _Holds | None) -> _Holds:
             now = now or {}

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
+from itertools import takewhile
 from typing import Final
 
 from kingslayer.errors import UsageError
@@ -65,6 +66,13 @@ def choices_of(pattern: str) -> frozenset[Parts]:
             choices = found[1].split(",")
         waiting += [text[: found.start()] + choice + text[found.end() :] for choice in choices]
     raise UsageError(f"{pattern!r} has too many choices", "hold the folder, or use *")
+
+
+def cover_of(patterns: Iterable[str]) -> str:
+    """Return one pattern without braces and brackets that has all files of these: their common folder, or `**`."""
+    levels = zip(*(parts for pattern in patterns for parts in choices_of(pattern)), strict=False)
+    common = takewhile(lambda names: len(set(names)) == 1 and "[" not in names[0], levels)
+    return "/".join(names[0] for names in common) or "**"
 
 
 def conflict(one: str, other: str) -> bool:

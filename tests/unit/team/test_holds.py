@@ -5,15 +5,20 @@ from __future__ import annotations
 import asyncio
 import itertools
 from fnmatch import fnmatchcase
+from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.errors import UsageError
+from kingslayer.team.calls import Calls
 from kingslayer.team.engines import Facets
+from kingslayer.team.holds import HOLDS, HeldError
 from kingslayer.team.keeping import LeaseLostError
 from kingslayer.team.patterns import overlap, parts_of
+from kingslayer.team.records import Records
 from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 
@@ -103,5 +108,28 @@ def test_who_is_cut_off_stops_before_another_one_holds_the_file() -> None:
                 await working
         await first.close()
         await second.close()
+
+    play(scene)
+
+
+def test_an_agent_of_the_first_release_frees_no_pattern() -> None:
+    """It reads one pattern of each hold, and writes back only that one, which must keep all agents out."""
+
+    class OldHold(msgspec.Struct):
+        pattern: str
+        agent: str
+        since_s: float
+
+    async def scene(facets: Facets) -> None:
+        holder, other, records = agent(facets), agent(facets), Records(Calls(facets["register"], ""))
+        async with holder.hold(["src/auth", "src/db"]):
+            async with other.hold("src/ui", wait_s=0):
+                pass
+            (stored,) = (await records.read(HOLDS, dict[str, OldHold])).values()
+            assert overlap(parts_of(stored.pattern), parts_of("src/db/a.py"))
+            await records.update(HOLDS, Any, lambda now: dict.fromkeys(now, msgspec.to_builtins(stored)))
+            with pytest.raises(HeldError):
+                async with other.hold("src/db/a.py", wait_s=0):
+                    pass
 
     play(scene)
