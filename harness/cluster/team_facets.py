@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -272,10 +273,17 @@ KINDS: Final[Mapping[str, type[_TeamFacet]]] = {
 def facet_factory(facets: Mapping[str, FacetFactory], name: str) -> FacetFactory | None:
     """Return what makes a facet of a system, or the library's facet on top of that system; None if there is neither.
 
+    Release 0.1 ran "tasks=team" on the facet "tasks". A system that lacks what the library needs gets that facet.
+
     Args:
         facets: of the system.
         name: such as "lock" or "lock=team".
     """
     if name in KINDS and all(needed in facets for needed in KINDS[name].needs):
         return partial(KINDS[name], facets)
+    if name == f"tasks{SUFFIX}" and name not in facets and "tasks" in facets:
+        missing = " and ".join(repr(needed) for needed in TeamTasks.needs if needed not in facets)
+        message = f"{name} on a system without {missing} is deprecated, and tests only its facet 'tasks': use that"
+        warnings.warn(message, DeprecationWarning, stacklevel=2)
+        return facets["tasks"]
     return facets.get(name)
