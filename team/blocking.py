@@ -13,7 +13,7 @@ from kingslayer.team.claims import ClaimedTask
 from kingslayer.team.contexts import OpenContext
 from kingslayer.team.leading import Leading
 from kingslayer.team.team import Team, connect
-from kingslayer.team.work_loop import Work, caller, is_loop, why_left
+from kingslayer.team.work_loop import Work, caller, is_turn, why_left
 
 T = TypeVar("T")
 
@@ -57,17 +57,21 @@ class _Blocking:
 
 
 class _Items:
-    """Stands for an asynchronous iterator. With `loop`, it is the iterator of one `for` statement; see work_loop.py."""
+    """Stands for an asynchronous iterator.
 
-    def __init__(self, items: AsyncIterator[Any], loop: int | None = None) -> None:
+    Each `for` statement gets a copy, also through `enumerate` or `islice`, and drops it at its end; see work_loop.py.
+    """
+
+    def __init__(self, items: AsyncIterator[Any], *, is_copy: bool = False) -> None:
         self._items = items
-        self._loop = loop
+        self._is_copy = is_copy
+        self._loop: int | None = None
 
     def __iter__(self) -> _Items:
-        frame = caller()
-        return _Items(self._items, id(frame)) if self._loop is None and is_loop(frame) else self
+        return _Items(self._items, is_copy=True)
 
     def __next__(self) -> Any:
+        self._loop = id(caller()) if self._is_copy and is_turn(caller()) else None
         try:
             return _blocking(_wait(anext(self._items)))
         except StopAsyncIteration:

@@ -23,8 +23,9 @@ _LEAVES_IN_ORDER: Final = ("POP_", "RETURN_", "END_", "INSTRUMENTED_")
 
 def caller() -> FrameType | None:
     """Return the frame that has called the function that calls this."""
-    own = inspect.currentframe()
-    return own.f_back.f_back if own and own.f_back else None
+    frame = inspect.currentframe()
+    frame = frame and frame.f_back  # a frame that names itself is a cycle, which would keep the caller's iterator alive
+    return frame and frame.f_back
 
 
 def why_left(frame: FrameType | None, loop: int) -> BaseException:
@@ -44,6 +45,11 @@ def why_left(frame: FrameType | None, loop: int) -> BaseException:
 def is_loop(frame: FrameType | None) -> bool:
     """Return whether a frame asks for an iterator in order to begin a `for` statement, and not by a call of `iter`."""
     return frame is not None and dis.opname[frame.f_code.co_code[frame.f_lasti]] in ("GET_ITER", "GET_AITER")
+
+
+def is_turn(frame: FrameType | None) -> bool:
+    """Return whether a frame asks for an item for the next turn of a `for` statement, and not by a call of `next`."""
+    return frame is not None and dis.opname[frame.f_code.co_code[frame.f_lasti]] == "FOR_ITER"
 
 
 class Work(AsyncGenerator[ClaimedTask, None]):
