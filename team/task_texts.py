@@ -30,10 +30,12 @@ def require(text: str) -> None:
     """Check the text of a task.
 
     Raises:
-        UsageError: it is empty, has a NUL, or is too long.
+        UsageError: it is empty, has a NUL, is no UTF-8, or is too long.
     """
     if not text.strip() or "\0" in text:
         raise UsageError("a task needs a text", "it cannot be empty, and cannot have a NUL character")
+    if re.search("[\ud800-\udfff]", text):  # what Python makes of other bytes in an argument
+        raise UsageError("the text of a task is no UTF-8", "convert it, as with `iconv -t utf-8`")
     as_json("a task", text, PAYLOAD_BYTES_MAX)
 
 

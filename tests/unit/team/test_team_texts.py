@@ -9,8 +9,8 @@ import pytest
 
 from kingslayer.errors import UsageError
 from kingslayer.team.addresses import parse, without_secret
-from kingslayer.team.patterns import conflict, covers
-from kingslayer.team.task_texts import items
+from kingslayer.team.patterns import conflict, cover_of, covers
+from kingslayer.team.task_texts import items, require
 
 
 @pytest.mark.parametrize(
@@ -48,6 +48,27 @@ def test_braces_have_limits(pattern):
     """Too many choices, and one outside the repository, are refused."""
     with pytest.raises(UsageError):
         conflict(pattern, "a")
+
+
+@pytest.mark.parametrize(
+    ("patterns", "expected"),
+    [
+        (["src/auth/**", "./src/auth/a.py"], "src/auth"),
+        (["src/auth", "docs/auth.md"], "**"),
+        (["src/{a,b}/x", "src/{a,b}/y"], "src"),
+        (["app/[id]/a", "app/[id]/b"], "app"),
+    ],
+)
+def test_one_pattern_covers_several(patterns, expected):
+    """It is their common folder, and has neither braces nor brackets."""
+    assert cover_of(patterns) == expected
+
+
+def test_the_text_of_a_task_is_utf_8():
+    """An argument in another encoding is refused, and the message names the encoding."""
+    require("café 🙂")
+    with pytest.raises(UsageError, match="no UTF-8"):
+        require(b"caf\xe9".decode(errors="surrogateescape"))
 
 
 def test_an_address_keeps_its_password_to_itself():
