@@ -18,7 +18,7 @@ FOUND = {
     "new-leader-new-time": ("lease", 3, "lost early"),
     "read-too-early": ("register", 1, "stale read"),
     "snapshot-without-leases": ("lease", 32, "late expiry"),
-    "status-from-memory": ("election", 1, "term went back"),
+    "status-from-memory": ("election", 2, "led after it resigned"),
     "tokens-by-leader": ("lock", 3, "broken fencing"),
     "watch-from-here": ("watch", 1, "missed change"),
 }

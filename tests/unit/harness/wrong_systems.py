@@ -60,10 +60,10 @@ class StatusAsDict(Memory):
 
 
 class AddressAsLeader(Memory):
-    """Its status names the leader by its address. With that, every term would seem to have two leaders."""
+    """Its status names the leader by an address of no node. With that, every term would seem to have two leaders."""
 
     async def status(self, node: Node) -> NodeStatus:
-        return NodeStatus(role="follower", term=1, leader="192.0.2.1", atomic=True)
+        return NodeStatus(role="follower", term=1, leader="192.0.2.99", atomic=True)
 
 
 class UnknownRole(Memory):
