@@ -101,7 +101,7 @@ async def main(ip, primary, log, *flags):
 
 
 async def simulated(arguments, environment):
-    """Do the same in a simulation: kingslayer run kv_system:Kv --backend memory"""
+    """Do the same in a simulation: kingslayer run kv_system:Kv --backend simulated"""
     await main(*arguments)
 
 

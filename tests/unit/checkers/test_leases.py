@@ -222,6 +222,7 @@ def test_a_correct_service_is_never_accused() -> None:
     assert len(seen) == 12
 
 
+@pytest.mark.slow
 def test_a_long_history_takes_little_time() -> None:
     """A valid history of 100,000 events with refusals is checked in 3 s of processor time."""
     locks = Locks()

@@ -135,6 +135,7 @@ print(verdict.status, *verdict.reasons)
 """
 
 
+@pytest.mark.slow
 def test_a_process_without_memory_does_not_decide(tmp_path: Path) -> None:
     """If the system refuses more memory, the verdict is unknown, and no MemoryError escapes."""
     rng = random.Random(1)

@@ -70,6 +70,7 @@ def test_a_host_without_a_mirror_and_without_docker_says_so(tmp_path: Path, monk
         Packages("stable", ["tool"], tmp_path).fetch(tmp_path)
 
 
+@pytest.mark.slow
 def test_wheels_need_no_pip_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """An environment of uv has none."""
     monkeypatch.setattr(sources, "find_spec", lambda name: None)

@@ -46,6 +46,7 @@ def test_every_bug_is_found(bug: str, tmp_path: Path) -> None:
     assert any(run(seed, tmp_path, bug=bug)[0].verdict == "invalid" for seed in range(SEEDS_MAX))
 
 
+@pytest.mark.slow
 def test_correct_locks_are_not_accused(tmp_path: Path) -> None:
     """Under every family of faults the verdict is valid, and what a frozen holder did is told."""
     runs = [run(seed, tmp_path) for seed in range(CORRECT_SEEDS)]

@@ -78,5 +78,5 @@ def test_a_schedule_is_held_to_what_the_backend_can() -> None:
         UsageError, match="no clock with memory on the backend simulated: nodes in memory have no clock"
     ):
         check_possible(Schedule((step,)), CONFIG, MemoryBackend("0"), Memory())
-    with pytest.raises(UsageError, match="no client processes with the backend memory"):
+    with pytest.raises(UsageError, match="no client processes with the backend simulated"):
         check_possible(Schedule(()), RunConfig(system="memory", client_processes=2), MemoryBackend("0"), Memory())
