@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import gc
 import os
+import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import Final
@@ -84,9 +85,20 @@ def serve(descriptor: int, parent_pid: int) -> None:
 
 def _run(config: RunConfig, store: Path | None) -> tuple[Summary, bool]:
     """Return the summary of a run, and whether it was refused."""
-    with tempfile.TemporaryDirectory(prefix="kingslayer-") if store is None else nullcontext(store) as place:
-        try:
-            return session.run(config, place, Quiet(), has_report=store is not None).summary, False
-        except Exception as error:  # the replay line shows it in full
-            why = str(error) if isinstance(error, HarnessError) else describe(error)
-            return Summary(verdict="error", error=why, seed=config.seed), isinstance(error, UsageError)
+    place = store or Path(tempfile.mkdtemp(prefix="kingslayer-"))
+    try:
+        return session.run(config, place, Quiet(), has_report=store is not None).summary, False
+    except Exception as error:  # the replay line shows it in full
+        why = str(error) if isinstance(error, HarnessError) else describe(error)
+        return Summary(verdict="error", error=why, seed=config.seed), isinstance(error, UsageError)
+    finally:
+        if store is None:
+            _remove(place)
+
+
+def _remove(folder: Path) -> None:
+    """Remove a folder, whatever signals come. A parent that dies sends one for each of its threads."""
+    while True:
+        with suppress(KeyboardInterrupt):
+            shutil.rmtree(folder, ignore_errors=True)
+            return
