@@ -95,8 +95,10 @@ class Bank:
             reason = f"no operation read the accounts{' after a transfer began' if ends else ''}"
             return Verdict(status="unknown", engine=self.name, reasons=(reason,))
         if not found and self._total is None and all(len(reads) == 1 for reads in banks.values()):
-            reason = "one read has nothing to compare its total with: give --total-amount"
-            return Verdict(status="unknown", engine=self.name, reasons=(reason,))
+            reason = "the total was not checked, because one read has nothing to agree with: give --total-amount"
+            if self._allows_negative:
+                return Verdict(status="unknown", engine=self.name, reasons=(reason,))
+            return verdict_of(self.name, found, engine=self.name, proved="No balance is negative.", reasons=(reason,))
         total = "the same total" if self._total is None else f"the total {_shown(self._total)}"
         proved = f"All reads saw the same accounts and {total}"
         proved += "." if self._allows_negative else ", and no negative balance."

@@ -53,6 +53,8 @@ def test_each_key_is_a_bank_of_its_own() -> None:
     """Only a given total holds for all of them."""
     history = reads({"a": 5}, {"b": -6}, keys="xy")
     assert Bank().check(history).status == "unknown"
+    alone = Bank(allow_negative_balances=False).check(reads({"a": 5}))
+    assert (alone.status, alone.proved) == ("valid", ("No balance is negative.",))
     assert Bank().check(reads(*2 * [{"a": 5}, {"b": -6}], keys="xyxy")).status == "valid"
     assert [anomaly.witness for anomaly in Bank(total_amount=5).check(history).anomalies] == [(3, 4)]
 
