@@ -47,15 +47,15 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	@touch $@
 
 # The three tiers that CI runs, in this order. A test's folder and its marks decide: see CONTRIBUTING.md.
-test: .venv/.stamp  ## lint, types, unit tests, and one real run for each backend (4 minutes)
+test: .venv/.stamp  ## lint, types, unit tests, and one real run for each backend (5 minutes)
 	$(MAKE) --no-print-directory --jobs 2 lint .venv/.kernels
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) + 1) -m 'not slow and not long' $(SLOW_FOLDERS:%=--ignore tests/%) $(APART)
 
-slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simulations (4 minutes)
+slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simulations (6 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'slow and not long' $(APART)
 
 # These tests measure time, so nothing that keeps a processor busy runs beside them.
-integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (7 minutes)
+integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (11 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2 + 1) -m 'not long' tests/integration
 
 long: .venv/.kernels  ## the tests that CI leaves out: more versions, containers and Patroni (15 minutes)
