@@ -211,3 +211,14 @@ def test_values_reach_a_users_step_as_json() -> None:
     history = _one_by_one((1, "do", [True, {"a": [1]}], None), (1, "do", 1, True), (2, "do", None, "?"))
     assert Linearizable(model("any", 0, step, unknown="lost")).check(history).status == "valid"
     assert asked == [((True, {"a": (1,)}), None), (1, True), (None, "lost")]
+
+
+@pytest.mark.parametrize(
+    ("written", "x", "y", "status"),
+    [("ok", 1, 2, "valid"), ("ok", 1, None, "invalid"), ("?", None, None, "valid"), ("?", None, 2, "invalid")],
+)
+def test_transactions_of_several_registers_are_atomic(written: str, x: object, y: object, status: str) -> None:
+    """A read sees all writes of a transaction, or none of them if its outcome is unknown."""
+    writes = [["write", "x", 1], ["write", "y", 2]]
+    read = (1, "txn", [["read", "x", None], ["read", "y", None]], [["read", "x", x], ["read", "y", y]])
+    assert _check("multi-register", (0, "txn", writes, "?" if written == "?" else writes), read).status == status
