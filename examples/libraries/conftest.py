@@ -1,0 +1,119 @@
+"""What the examples share: servers from Debian or conda-forge, and the mark `finds` for an expected anomaly."""
+
+import os
+import signal
+import socket
+import subprocess
+import time
+from contextlib import contextmanager, suppress
+from functools import partial
+from importlib.metadata import version
+from typing import NamedTuple
+
+import pytest
+
+from kingslayer import AnomalyFound
+from kingslayer.clusters.agent.processes import die_with
+from kingslayer.clusters.systems.redis import install as redis
+from kingslayer.clusters.systems.zookeeper import install as zookeeper
+
+START_S = 90
+
+
+class Server(NamedTuple):
+    """A server that does not run yet: where it will listen, and the command that starts it."""
+
+    address: str
+    command: list[str]
+
+
+@pytest.fixture
+def redis_server(tmp_path):
+    """A Redis that writes each change to its disk before it answers."""
+    port = free_port()
+    options = ["--bind", "127.0.0.1", "--port", port, "--dir", tmp_path, "--save", ""]
+    options += ["--appendonly", "yes", "--appendfsync", "always"]
+    return Server(f"127.0.0.1:{port}", command_of(redis.install(redis.default_version()), options))
+
+
+@pytest.fixture
+def redis_address(redis_server, tmp_path):
+    """The address of a running Redis."""
+    with running(redis_server, tmp_path / "redis.log", b"PING\r\n", b"+PONG"):
+        yield redis_server.address
+
+
+@pytest.fixture
+def zookeeper_server(tmp_path):
+    """One ZooKeeper. Its sessions may be as short as 0.4 s."""
+    port, settings = free_port(), tmp_path / "zoo.cfg"
+    settings.write_text(
+        f"tickTime=200\nmaxSessionTimeout=60000\ndataDir={tmp_path}/zookeeper\nclientPort={port}\n"
+        "clientPortAddress=127.0.0.1\nmaxClientCnxns=0\nadmin.enableServer=false\npreAllocSize=4096\n"
+    )
+    options = ["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
+    options += ["org.apache.zookeeper.server.ZooKeeperServerMain", settings]
+    return Server(f"127.0.0.1:{port}", command_of(zookeeper.install("3.9.3"), options))
+
+
+@pytest.fixture
+def zookeeper_address(zookeeper_server, tmp_path):
+    """The address of a running ZooKeeper."""
+    with running(zookeeper_server, tmp_path / "zookeeper.log", b"srvr", b"Mode: standalone"):
+        yield zookeeper_server.address
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def command_of(installed, options):
+    variables = [f"{name}={value}" for name, value in installed.environment.items()]
+    return ["env", *variables, *installed.command, *map(str, options)]
+
+
+@contextmanager
+def running(server, log, question, answer):
+    """Start a server, wait until it gives the answer, and kill it after the block. It also ends if pytest is killed."""
+    with log.open("ab") as output:
+        end_with_us = partial(die_with, os.getpid(), signal.SIGKILL)
+        process = subprocess.Popen(server.command, stdout=output, stderr=output, preexec_fn=end_with_us)
+    try:
+        deadline = time.monotonic() + START_S
+        while answer not in reply(server.address, question):
+            if process.poll() is not None or time.monotonic() > deadline:
+                pytest.fail(f"the server did not start: see {log}", pytrace=False)
+            time.sleep(0.1)
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+def reply(address, question):
+    host, port = address.split(":")
+    with suppress(OSError), socket.create_connection((host, int(port)), timeout=1) as connection:
+        connection.sendall(question)
+        return connection.recv(4096)
+    return b""
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    """Let a test with the mark `finds` end as XFAIL if it finds its anomaly, and fail if it does not."""
+    __tracebackhide__ = True
+    expected = [mark.args[0] for mark in item.iter_markers("finds") if is_installed(mark.kwargs.get("pinned"))]
+    if not expected:
+        return (yield)
+    with pytest.raises(AnomalyFound, match=expected[0]) as found:
+        yield
+    pytest.xfail(str(found.value).splitlines()[0])
+
+
+def is_installed(pinned):
+    """Return whether this environment has a release such as "filelock==3.29.7". Each one has None."""
+    if pinned is None:
+        return True
+    name, release = pinned.split("==")
+    return version(name) == release
