@@ -15,8 +15,9 @@ from kingslayer.errors import UsageError
 from kingslayer.nemesis.targets import Params
 from kingslayer.nodes import missing_parts
 from kingslayer.protocols import CLIENT_PROCESSES, Backend, Cluster, Fault, HasUpgrades, System
+from kingslayer.relays import RELAYS
 
-Hold = Literal["links", "access", "servers", "clocks", "clients"]
+Hold = Literal["links", "access", "connections", "servers", "clocks", "clients"]
 
 
 def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
@@ -40,7 +41,7 @@ class Family:
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
-        uses: the parts of nodes that it acts on (see parts.Parts), or CLIENT_PROCESSES.
+        uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
     """
 
     name: str
@@ -60,6 +61,11 @@ class Family:
     def needs_client_processes(self) -> bool:
         """Whether its faults act on clients, which must then run in processes of their own."""
         return CLIENT_PROCESSES in self.uses
+
+    @property
+    def needs_relays(self) -> bool:
+        """Whether its faults act on single connections, so that clients must connect through relays."""
+        return RELAYS in self.uses
 
     @property
     def needs_next_version(self) -> bool:
@@ -113,7 +119,7 @@ class Family:
             if missing := set(self.uses).intersection(missing_parts(node)):
                 message = f"no {self.name} here: {node.name} was made without {' and '.join(sorted(missing))}"
                 raise UsageError(message, "use another --backend, or remove it from the faults")
-        return self.build(cluster, self.check(params, cluster.nodes))
+        return self.build(cluster, self.check(params, cluster.relays if self.needs_relays else cluster.nodes))
 
     def check_count(self, count: int) -> None:
         """Raise UsageError if `count` nodes are too few for this family."""

@@ -21,6 +21,7 @@ from kingslayer.errors import ClusterError, UsageError
 from kingslayer.nodes import Node, Root, ServerEnd, missing_parts
 from kingslayer.parts import Arrivals, Endpoint, Links, Probes
 from kingslayer.protocols import CLIENT_PROCESSES, Unavailable
+from kingslayer.relays import RELAYS
 
 NODES_MAX = 254
 """As many as 192.0.2.0/24 has addresses, the network that is reserved for examples."""
@@ -219,6 +220,7 @@ class MemoryBackend:
         self._network = Network()
         self.lacks = {part: f"nodes in memory have no {part}" for part in missing_parts(MemoryNode(Network(), "", ""))}
         self.lacks[CLIENT_PROCESSES] = "nodes in memory can be reached only from the harness's own process"
+        self.lacks[RELAYS] = "nodes in memory have no sockets"
 
     def probe(self) -> Unavailable | None:
         return None

@@ -42,7 +42,7 @@ def _names(key: str | None) -> Iterable[str]:
     if key == "nemesis":
         from kingslayer.nemesis import FAMILIES
 
-        return [*FAMILIES, "common", "all", "none"]
+        return [*FAMILIES, "common", "connections", "all", "none"]
     if key == "backend":
         from kingslayer.harness.cluster.registry import BACKENDS
 

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import NoneType
 from typing import Any, Final, cast
 
 import msgspec
 
+from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, ContractError, HarnessError, NotLeader, UsageError, describe, is_unexpected
 from kingslayer.facets import Facet
 from kingslayer.harness.cluster.checked_facets import checked
 from kingslayer.harness.cluster.client_processes import Hosts
+from kingslayer.harness.cluster.client_processes.child import Address
 from kingslayer.harness.cluster.reach import unreachable
 from kingslayer.harness.cluster.team_facets import facet_factory
+from kingslayer.harness.relay.addresses import loopback, ports_of
+from kingslayer.harness.relay.links import RelayLink, Way, linked
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
 from kingslayer.nodes import node_named
 from kingslayer.plain_values import as_type, fits, identifier, word
@@ -40,6 +45,7 @@ READY_POLL_S: Final = 0.05
 FIRST_ANSWER_S: Final = 5.0
 """How long a node that was just booted may answer a question with exceptions."""
 
+IP_CHARS: Final = len("127.100.100.100")
 NOT_READY: Final = "ready() returned False"
 ROLES: Final = ("leader", "follower", "candidate", "learner")
 
@@ -62,6 +68,7 @@ class Cluster:
         self.names = names
         self.nodes: Mapping[str, Node] = {}
         self.clients: Mapping[str, ClientProcess] = {}
+        self.relays: Mapping[str, RelayLink] = {}
         self.parts: Collection[str] = ()
         self.only_leader_is_ready = False
         self._hosts = Hosts()
@@ -125,13 +132,34 @@ class Cluster:
         self.nodes = {}
         await self.backend.down()
 
+    @asynccontextmanager
+    async def relayed(self) -> AsyncIterator[None]:
+        """Let the facets that are made inside the block connect through relays, one for each node.
+
+        Raises:
+            ClusterError: a relay cannot listen.
+        """
+        ways = {
+            node.name: Way([(node.ip, port) for port in await ports_of(node)], loopback(IP_CHARS, number))
+            for number, node in enumerate(self.nodes.values(), NODES_MAX * os.getpid())
+        }
+        try:
+            async with linked(ways) as self.relays:
+                yield
+        finally:
+            self.relays = {}
+
+    def _as_clients_see(self, name: str) -> Node:
+        node = self.nodes[name]
+        return cast(Node, Address(name, self.relays[name].ip, node.folder)) if self.relays else node
+
     async def start_clients(self, count: int, config: RunConfig) -> None:
         """Start `count` client processes; all facets from now on live in them. With 0 they live in the harness.
 
         Raises:
             ClusterError: a process does not start.
         """
-        await self._hosts.start(count, config, list(self.nodes.values()))
+        await self._hosts.start(count, config, [*map(self._as_clients_see, self.nodes)])
         self.clients = self._hosts.hosts
 
     async def end_clients(self) -> None:
@@ -157,7 +185,7 @@ class Cluster:
             found: Facet = self._hosts.facet(name, node)
         else:
             with hook(self.system, f"facets[{name!r}]"):
-                found = make(self.nodes[node], options)
+                found = make(self._as_clients_see(node), options)
         return checked(name, found, self.nodes.values()) if is_users(self.system) else found
 
     async def restart(self, name: str) -> None:

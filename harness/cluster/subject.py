@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Final
 
 import msgspec
@@ -64,11 +64,13 @@ class ClusterSubject(Subject):
         if settings := getattr(system, "drawn", {}):
             run.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in settings.items())}")
         versions = {"backend": cluster.backend.describe(), system.name: system.version, **getattr(system, "builds", {})}
-        try:
-            yield Started({node.name: node.ip for node in cluster.nodes.values()}, self._faults, versions, settings)
-        finally:
-            with run.stop.on_error():
-                await cluster.end_clients()
+        needs_relays = any(nemesis.FAMILIES[step.kind].needs_relays for step in self.schedule.steps)
+        async with cluster.relayed() if needs_relays else nullcontext():
+            try:
+                yield Started({node.name: node.ip for node in cluster.nodes.values()}, self._faults, versions, settings)
+            finally:
+                with run.stop.on_error():
+                    await cluster.end_clients()
         with run.stop.on_error():
             await run.briefly(node_checks.record_ends(cluster, run.recorder))
             await run.briefly(node_checks.record_stalls(cluster, run.recorder))
@@ -129,8 +131,16 @@ class ClusterSubject(Subject):
         if faults is not None and not (run.stop.is_set() and faults.active()):
             await run.briefly(node_checks.compare_conditions(self._cluster, self._conditions, run.recorder))
         if not run.stop.is_set():
+            self._require_relays_used()
             with suppress(Interrupted):
                 await self._final_phase(run, drive)
+
+    def _require_relays_used(self) -> None:
+        """Raise ContractError if the clients went round the relays, so that the faults of connections hit nothing."""
+        relays = self._cluster.relays
+        if relays and not any(link.carried_bytes for link in relays.values()):
+            message = f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP"
+            raise ContractError(message, "let them do so, or use the fault access in place of those of connections")
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
         cluster, faults, recorder = self._cluster, self._faults, run.recorder

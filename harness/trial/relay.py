@@ -1,17 +1,18 @@
-"""A TCP proxy between a client and a real server, which loses requests or replies, and counts requests."""
+"""The relay as `kingslayer try` uses it: it counts the requests with a mark, and loses them or their replies."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
-import socket
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
-LOOPBACK: Final = "127.0.0.1"
+from kingslayer.harness.relay.forwarding import Connection, Relay
+from kingslayer.relays import Direction
+
 MARK_BYTES_MAX: Final = 64
 
 
@@ -28,18 +29,16 @@ class _Request:
     end: bytes = b""
 
 
-class Proxy:
-    """Forwards connections, and loses what it is told to lose.
+class Proxy(Relay):
+    """A relay that loses what it is told to lose.
 
     Args:
         host: of the server.
         ports: on which the server listens.
-        ip: an address of this host for the proxy alone, on which it has the same ports. Where the server tells its own
-            address to a client, the proxy puts this one there, if it is as long. Without `ip`, the proxy takes free
-            ports of 127.0.0.1.
+        ip: see Relay. Where the server tells its own address to a client, the proxy puts this one there, if it is as
+            long.
 
     Attributes:
-        address: "ip:port" of the first port to connect to; the same after `stop` and `start`.
         lose_replies: bytes from the server are read and dropped.
         lose_requests: bytes from the client are read and dropped.
         spare: how many pieces (a request, a reply) still get through whenever losing begins: for an operation that
@@ -51,49 +50,15 @@ class Proxy:
     """
 
     def __init__(self, host: str, *ports: int, ip: str = "") -> None:
-        self._host = host
-        self._ports = dict.fromkeys(ports, 0)
-        self._ip = ip
+        super().__init__([(host, port) for port in ports], ip)
         self._told = (host.encode(), (ip if len(ip) == len(host) else host).encode())
-        self._servers: list[asyncio.Server] = []
-        self._writers: set[asyncio.StreamWriter] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._requests: dict[Connection, _Request] = defaultdict(_Request)
         self.lose_replies = self.lose_requests = False
         self.spare = self._passing = 0
         self.requests, self.replies = asyncio.Event(), asyncio.Event()
         self._marks: Sequence[bytes] = ()
         self.heard = False
         self.marked = self._first = self._count_number = 0
-
-    @property
-    def address(self) -> str:
-        return f"{self._ip or LOOPBACK}:{next(iter(self._ports.values()))}"
-
-    async def start(self) -> None:
-        """Listen."""
-        for port, own in self._ports.items():
-            wanted = port if self._ip else own
-            server = await asyncio.start_server(partial(self._serve, port), self._ip or LOOPBACK, wanted)
-            self._servers.append(server)
-            self._ports[port] = server.sockets[0].getsockname()[1]
-
-    async def stop(self) -> None:
-        """Stop listening and cut every connection. From now on, connections are refused."""
-        for server in self._servers:
-            server.close()
-        self._servers = []
-        await self.cut()
-
-    async def cut(self) -> None:
-        """Reset every connection, towards the client and towards the server."""
-        for writer in list(self._writers):
-            with suppress(OSError):
-                # Linger 0: a reset, which throws away what is still on its way.
-                writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-            writer.transport.abort()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def lose(self, *, requests: bool = False, replies: bool = False) -> None:
         """Lose these from now on, and forget what was seen before."""
@@ -122,53 +87,22 @@ class Proxy:
         self.marked = 0
         self._count_number += 1
 
-    async def _serve(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        self._tasks.add(task)
-        with suppress(asyncio.CancelledError):  # `cut` cancels it, and asyncio would log that
-            await self._connect(port, reader, writer)
-        self._tasks.discard(task)
-
-    async def _connect(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._writers.add(writer)
-        upstream_writer: asyncio.StreamWriter | None = None
-        try:
-            upstream, upstream_writer = await asyncio.open_connection(self._host, port)
-            self._writers.add(upstream_writer)
-            request = _Request()
-            async with asyncio.TaskGroup() as group:
-                group.create_task(self._forward(reader, upstream_writer, request, from_server=False))
-                group.create_task(self._forward(upstream, writer, request, from_server=True))
-        except* OSError:
-            pass
-        finally:
-            for end in (writer, upstream_writer):
-                if end is not None:
-                    self._writers.discard(end)
-                    end.transport.abort()
-
-    async def _forward(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, request: _Request, *, from_server: bool
-    ) -> None:
-        while data := await reader.read(1 << 16):
-            if from_server:
-                request.counted_in, request.end = 0, b""
-                data = data.replace(*self._told)
-            else:
-                self._count(request, data)
-            begun = self.marked >= self._first
-            lost = begun and (self.lose_replies if from_server else self.lose_requests)
-            if lost and self._passing:
-                self._passing -= 1
-                writer.write(data)
-                continue
-            if not lost:
-                writer.write(data)
-                await writer.drain()
-            if begun:
-                (self.replies if from_server else self.requests).set()
-        writer.transport.abort()
+    def passing(self, connection: Connection, direction: Direction, data: bytes) -> bytes:
+        """Count a piece, and return what gets through."""
+        from_server = direction == "answers"
+        if from_server:
+            self._requests.pop(connection, None)
+            data = data.replace(*self._told)
+        else:
+            self._count(self._requests[connection], data)
+        if self.marked < self._first:
+            return data
+        lost = self.lose_replies if from_server else self.lose_requests
+        if lost and self._passing:
+            self._passing -= 1
+            return data
+        (self.replies if from_server else self.requests).set()
+        return b"" if lost else data
 
     def _count(self, request: _Request, data: bytes) -> None:
         """Count the request if the mark ends in this part of it."""

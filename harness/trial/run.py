@@ -20,6 +20,7 @@ from kingslayer.harness.cluster.client_processes.child import Address
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.registry import SIMULATED
 from kingslayer.harness.cluster.session import Session, check_options
+from kingslayer.harness.relay.addresses import ports_of
 from kingslayer.harness.run.observer import Observer
 from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
@@ -28,7 +29,7 @@ from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.trial.calls import Calls, Stopped, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
-from kingslayer.harness.trial.node_relays import Proxies, ports_of
+from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.protocols import Node
 from kingslayer.reports.words import amount

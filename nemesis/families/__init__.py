@@ -11,7 +11,8 @@ from kingslayer.nemesis.family import Family
 from kingslayer.parts import PARTS
 
 FAMILIES: dict[str, Family] = {
-    module.name: import_module(f"{__name__}.{module.name}").FAMILY for module in iter_modules(__path__)
+    module.name.replace("_", "-"): import_module(f"{__name__}.{module.name}").FAMILY
+    for module in iter_modules(__path__)
 }
 """The families by name, in alphabetical order."""
 

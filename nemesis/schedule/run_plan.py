@@ -15,11 +15,13 @@ from kingslayer.nemesis.schedule.moments import LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.protocols import CLIENT_PROCESSES, Backend, HasStatus, System
 
+CONNECTIONS: Final = "connections"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
     language.ALL: tuple(FAMILIES),
     "common": ("partition", "pause", "kill"),
+    CONNECTIONS: tuple(name for name, each in FAMILIES.items() if each.needs_relays),
 }
-"""Names that stand for several families in --nemesis. They leave out the families that a run cannot have."""
+"""Names that stand for several families in --nemesis. But for CONNECTIONS, they leave out what a run cannot have."""
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
@@ -44,7 +46,8 @@ def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
     """
     found: dict[str, None] = {}
     for name in nemesis:
-        found |= dict.fromkeys(each for each in GROUPS[name] if each not in missing) if name in GROUPS else {name: None}
+        skipped = missing if name in GROUPS and name != CONNECTIONS else ()
+        found |= dict.fromkeys(each for each in GROUPS.get(name, [name]) if each not in skipped)
     return list(found)
 
 

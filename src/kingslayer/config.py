@@ -44,7 +44,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Option(
             "Faults to inject: names such as partition,clock (`kingslayer nemeses` lists them); common, which is "
-            "partition, pause and kill; all; none; or a FILE.toml with a schedule.",
+            "partition, pause and kill; connections; all; none; or a FILE.toml with a schedule.",
             "FAULTS",
             by_default="common",
         ),

@@ -29,6 +29,7 @@ from kingslayer.history import History
 from kingslayer.nodes import Node
 from kingslayer.op import Call
 from kingslayer.parts import Endpoint
+from kingslayer.relays import Link
 from kingslayer.verdict import Verdict
 
 # --- clients ---------------------------------------------------------------------------------------------------------
@@ -78,7 +79,7 @@ class Backend(Protocol):
 
     @property
     def lacks(self) -> Mapping[str, str]:
-        """What faults cannot use here, by name, with the reason: parts of nodes (parts.Parts), or CLIENT_PROCESSES."""
+        """What faults cannot use here, with the reason: parts of nodes (parts.Parts), CLIENT_PROCESSES or RELAYS."""
 
     @property
     def harness(self) -> Endpoint | None:
@@ -202,6 +203,10 @@ class Cluster(Protocol):
     @property
     def clients(self) -> Mapping[str, ClientProcess]:
         """The processes that hold clients, by name. Empty if clients live in the harness's own process."""
+
+    @property
+    def relays(self) -> Mapping[str, Link]:
+        """The links through which clients connect, by node or worker. Empty unless a fault of the run needs them."""
 
     @property
     def membership(self) -> HasMembership | None:

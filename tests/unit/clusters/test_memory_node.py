@@ -12,6 +12,7 @@ from kingslayer.clusters.systems.memory import MemoryBackend, MemoryNode
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.parts import PARTS, Arrivals
 from kingslayer.protocols import CLIENT_PROCESSES
+from kingslayer.relays import RELAYS
 
 
 def on_nodes(story: Callable[[list[MemoryNode]], Awaitable[None]]) -> None:
@@ -77,7 +78,7 @@ def test_what_a_node_in_memory_lacks_is_known_before() -> None:
     """The backend names every part that its nodes do not have, and such a part cannot be reached."""
     backend = MemoryBackend("test")
     (node,) = asyncio.run(backend.up(["n1"], []))
-    assert set(backend.lacks) == PARTS.keys() - {"links", "probes"} | {CLIENT_PROCESSES}
+    assert set(backend.lacks) == PARTS.keys() - {"links", "probes"} | {CLIENT_PROCESSES, RELAYS}
     for part in PARTS.keys() & backend.lacks.keys():
         with pytest.raises(AttributeError, match=f"nodes in memory have no '{part}'"):
             getattr(node, part)

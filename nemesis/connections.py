@@ -1,0 +1,127 @@
+"""What the families of single connections share: a relay disturbs the links of some clients until the heal.
+
+In a cluster, each node has a link, which all its clients use. Of a library's workers, each has a link of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import every, until
+from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.protocols import Cluster
+from kingslayer.relays import RELAYS, Echo, Trouble
+
+REQUEST_BYTES: Final = 16
+LOOKS_MAX: Final = 10
+HINT: Final = "the machine may be overloaded, or out of open files"
+
+
+class ConnectionParams(TargetParams, frozen=True):
+    """The base of these families' parameters: whose links are hit."""
+
+    def trouble(self) -> Trouble:
+        """Return what the relays do."""
+        raise NotImplementedError
+
+
+class LossParams(ConnectionParams, frozen=True):
+    """Parameters of a loss. Each connection loses one message, carries nothing after it, and is reset.
+
+    Attributes:
+        after: how many messages of a connection pass before. So a client can connect again, and repeat its request.
+        hangs: the reset comes with the heal, and not at once. Until then, only a timeout ends the client's wait.
+    """
+
+    after: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    hangs: bool = False
+
+
+def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
+    """Choose the fields of LossParams. Half of the losses hit the first message, as short connections have no other."""
+    return (*pick(random, nodes), random.choice((0, random.randint(1, 8))), random.random() < 0.5)
+
+
+def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
+    """Return whether a test request of `size` bytes met this trouble, or none."""
+    if trouble is None:
+        return echo[:3] == (size, size, "open")
+    of_answers = trouble.direction == "answers"
+    match trouble.action:
+        case "silence":
+            return echo[:3] == (0, 0, "open")
+        case "reset":
+            return echo[:3] == (0, 0, "reset")
+        case "lose":
+            return echo[:3] == (size if of_answers else 0, 0, "open" if trouble.hangs else "reset")
+        case "delay":  # a test does not wait for the end of a long delay
+            return (echo.arrived, echo.end) == (size, "open") and (
+                not echo.answered or echo.waited_ms >= trouble.delay_ms
+            )
+        case "cut":
+            return (echo.answered if of_answers else echo.arrived) == trouble.after and echo.end != "open"
+
+
+class Disturbance:
+    """Links that have a trouble until the heal. A test request on each of them measures it."""
+
+    def __init__(self, cluster: Cluster, params: ConnectionParams) -> None:
+        self._links = {name: cluster.relays[name] for name in params.nodes}
+        self._trouble = params.trouble()
+
+    async def inject(self) -> dict[str, Any]:
+        await every((link.disturb(self._trouble) for link in self._links.values()), self._trouble.action)
+        return {"nodes": list(self._links)}
+
+    async def verify(self) -> dict[str, Any]:
+        return await self._measure(self._trouble, "a test request does not show the fault")
+
+    async def heal(self) -> dict[str, Any]:
+        """End the trouble. The evidence also says how many connections of clients it has hit."""
+        hits = await asyncio.gather(*(link.heal() for link in self._links.values()))
+        return {"connections": sum(hits)} | await self._measure(None, "the links are not healed")
+
+    async def _measure(self, trouble: Trouble | None, what: str) -> dict[str, Any]:
+        size = REQUEST_BYTES + (trouble.after if trouble and trouble.action == "cut" else 0)
+        after = trouble.after if trouble and trouble.action == "lose" else 0
+        echoes: dict[str, Echo] = {}
+
+        async def look() -> list[str]:
+            found = await asyncio.gather(*(link.probe(size, after) for link in self._links.values()))
+            echoes.update(zip(self._links, found, strict=True))
+            return [
+                f"of {size} bytes from {name}, {echo.arrived} arrive and {echo.answered} come back ({echo.end})"
+                for name, echo in echoes.items()
+                if not shows(trouble, size, echo)
+            ]
+
+        await until(look, what, HINT, looks_max=LOOKS_MAX)
+        return {
+            "links": len(echoes),
+            "sent": size * len(echoes),
+            "arrived": sum(echo.arrived for echo in echoes.values()),
+            "answered": sum(echo.answered for echo in echoes.values()),
+        }
+
+
+def connection_family(
+    name: str, summary: str, params: type[ConnectionParams], choose: Callable[[Random, Sequence[str]], ConnectionParams]
+) -> Family:
+    """Return a family of faults of single connections."""
+    return Family(
+        name=name,
+        summary=summary,
+        params=params,
+        choose=choose,
+        build=Disturbance,
+        effects=(),
+        holds=("connections",),
+        why_not_in_all="it puts a relay between clients and nodes; name it, or the group connections",
+        uses=(RELAYS,),
+    )

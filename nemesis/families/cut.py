@@ -1,0 +1,39 @@
+"""Cut: connections are closed after some bytes, so the client or the server reads half a message."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Annotated, get_args
+
+import msgspec
+
+from kingslayer.nemesis.connections import ConnectionParams, connection_family
+from kingslayer.nemesis.family import log_uniform
+from kingslayer.nemesis.targets import pick
+from kingslayer.relays import Direction, Trouble
+
+
+class CutParams(ConnectionParams, frozen=True):
+    """Parameters of a cut.
+
+    Attributes:
+        direction: in which the bytes are counted.
+        after_bytes: how many each connection still carries.
+    """
+
+    direction: Direction = "answers"
+    after_bytes: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 1
+
+    def trouble(self) -> Trouble:
+        return Trouble("cut", self.direction, self.after_bytes)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> CutParams:
+    """Choose the links, the direction and the number of bytes."""
+    return CutParams(*pick(random, nodes), random.choice(get_args(Direction)), round(log_uniform(random, 1, 2000, 3)))
+
+
+FAMILY = connection_family(
+    "cut", "closes each connection of clients after some bytes of its requests or answers", CutParams, choose
+)

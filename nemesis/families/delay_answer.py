@@ -1,0 +1,35 @@
+"""Delayed answers: a client may get a grant that has expired, or an answer for which it no longer waits."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Annotated
+
+import msgspec
+
+from kingslayer.nemesis.connections import ConnectionParams, connection_family
+from kingslayer.nemesis.family import log_uniform
+from kingslayer.nemesis.targets import pick
+from kingslayer.relays import Trouble
+
+
+class DelayAnswerParams(ConnectionParams, frozen=True):
+    """Parameters of delayed answers.
+
+    Attributes:
+        delay_ms: how long each answer is held back. The heal ends that early.
+    """
+
+    delay_ms: Annotated[float, msgspec.Meta(ge=10, le=3_600_000)] = 1000.0
+
+    def trouble(self) -> Trouble:
+        return Trouble("delay", "answers", delay_ms=self.delay_ms)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> DelayAnswerParams:
+    """Choose the links and the delay."""
+    return DelayAnswerParams(*pick(random, nodes), log_uniform(random, 50, 5000, 2))
+
+
+FAMILY = connection_family("delay-answer", "delays each answer on clients' connections", DelayAnswerParams, choose)

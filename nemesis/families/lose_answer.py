@@ -1,0 +1,26 @@
+"""A lost answer: the server has carried out the request. A client that sends it again has it carried out twice."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from kingslayer.nemesis.connections import LossParams, choose_loss, connection_family
+from kingslayer.relays import Trouble
+
+
+class LoseAnswerParams(LossParams, frozen=True):
+    """Parameters of lost answers."""
+
+    def trouble(self) -> Trouble:
+        return Trouble("lose", "answers", self.after, hangs=self.hangs)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> LoseAnswerParams:
+    """Choose the links, and when each connection loses an answer."""
+    return LoseAnswerParams(*choose_loss(random, nodes))
+
+
+FAMILY = connection_family(
+    "lose-answer", "loses an answer of each connection, which then hangs or is reset", LoseAnswerParams, choose
+)

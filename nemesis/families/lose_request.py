@@ -1,0 +1,26 @@
+"""A lost request: the server never sees it, and the client cannot tell that from a lost answer."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from kingslayer.nemesis.connections import LossParams, choose_loss, connection_family
+from kingslayer.relays import Trouble
+
+
+class LoseRequestParams(LossParams, frozen=True):
+    """Parameters of lost requests."""
+
+    def trouble(self) -> Trouble:
+        return Trouble("lose", "requests", self.after, hangs=self.hangs)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> LoseRequestParams:
+    """Choose the links, and when each connection loses a request."""
+    return LoseRequestParams(*choose_loss(random, nodes))
+
+
+FAMILY = connection_family(
+    "lose-request", "loses a request of each connection, which then hangs or is reset", LoseRequestParams, choose
+)

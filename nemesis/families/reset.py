@@ -1,0 +1,25 @@
+"""Reset: the open connections of clients are reset at both ends, and so is each new one until the heal."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from kingslayer.nemesis.connections import ConnectionParams, connection_family
+from kingslayer.nemesis.targets import pick
+from kingslayer.relays import Trouble
+
+
+class ResetParams(ConnectionParams, frozen=True):
+    """Parameters of a reset: whose links it hits."""
+
+    def trouble(self) -> Trouble:
+        return Trouble("reset")
+
+
+def choose(random: Random, nodes: Sequence[str]) -> ResetParams:
+    """Choose the links."""
+    return ResetParams(*pick(random, nodes))
+
+
+FAMILY = connection_family("reset", "resets clients' connections, and each new one until the heal", ResetParams, choose)

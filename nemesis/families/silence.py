@@ -1,0 +1,27 @@
+"""Silence: connections stay open and carry nothing, as behind a stuck proxy. After the heal, what was sent arrives."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from kingslayer.nemesis.connections import ConnectionParams, connection_family
+from kingslayer.nemesis.targets import pick
+from kingslayer.relays import Trouble
+
+
+class SilenceParams(ConnectionParams, frozen=True):
+    """Parameters of a silence: whose links it hits."""
+
+    def trouble(self) -> Trouble:
+        return Trouble("silence")
+
+
+def choose(random: Random, nodes: Sequence[str]) -> SilenceParams:
+    """Choose the links."""
+    return SilenceParams(*pick(random, nodes))
+
+
+FAMILY = connection_family(
+    "silence", "holds back all that clients' connections carry, until the heal", SilenceParams, choose
+)
