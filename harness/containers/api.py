@@ -9,8 +9,7 @@ from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, ExitStack
 from typing import Any, Final, TypeVar
 
-from kingslayer.clusters.backends import engine
-from kingslayer.errors import ClusterError, HarnessError, UsageError
+from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.containers import find, processes
 from kingslayer.harness.containers.links import CUT, link_fault
 from kingslayer.nemesis.packet_effects import PacketEffects
@@ -42,10 +41,8 @@ class Containers:
         """
         if not isinstance(project, str) or not isinstance(label, str):
             raise UsageError("project and label must be strings", 'such as project="shop" or label="tier=db"')
-        words = [_name_of(each) for each in names]
-        if not isinstance(why := engine.look(), str):
-            raise ClusterError(why.reason, why.remedy)
-        return Chosen(_briefly(lambda: find.choose(find.look(), words, project, label)), self._faults)
+        words = [name_of(each) for each in names]
+        return Chosen(_briefly(lambda: find.running_now(words, project, label)), self._faults)
 
     def close(self) -> None:
         """Heal the faults that are still active.
@@ -172,7 +169,7 @@ def _briefly(function: Callable[[], T]) -> T:
     raise brief
 
 
-def _name_of(given: Any) -> str:
+def name_of(given: Any) -> str:
     """Return a name as it is, and the id of a container of testcontainers or of Docker's SDK."""
     if isinstance(given, str):
         return given

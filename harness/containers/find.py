@@ -1,4 +1,4 @@
-"""What the engine says about containers, and which of them a user means. Only `look` and `look_at` do I/O."""
+"""What the engine says about containers, and which of them a user means. `choose` does no I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kingslayer.clusters.backends import engine, engine_runs
-from kingslayer.errors import FaultError, UsageError
+from kingslayer.errors import ClusterError, FaultError, UsageError
 
 PROJECT: Final = "com.docker.compose.project"
 SERVICE: Final = "com.docker.compose.service"
@@ -29,6 +29,7 @@ class Container:
         network_mode: "host" or "container:ID" if it has no network of its own.
         pid_mode: the same for its processes.
         auto_remove: whether the engine removes it when it ends.
+        published: its ports that the host has, too: the inner one, such as "6379/tcp", and the host's.
     """
 
     id: str
@@ -41,11 +42,13 @@ class Container:
     network_mode: str = ""
     pid_mode: str = ""
     auto_remove: bool = False
+    published: tuple[tuple[str, int], ...] = ()
 
     @classmethod
     def of(cls, inspected: Mapping[str, Any]) -> Container:
         """Return the container that `docker inspect` describes."""
         host, networks = inspected["HostConfig"], inspected["NetworkSettings"]["Networks"] or {}
+        ports = inspected["NetworkSettings"].get("Ports") or {}
         return cls(
             id=inspected["Id"],
             name=inspected["Name"].lstrip("/"),
@@ -57,6 +60,7 @@ class Container:
             network_mode=host["NetworkMode"],
             pid_mode=host["PidMode"],
             auto_remove=host["AutoRemove"],
+            published=tuple((inner, int(each["HostPort"])) for inner, outer in ports.items() for each in outer or ()),
         )
 
     def is_called(self, word: str) -> bool:
@@ -80,6 +84,17 @@ def look_at(containers: Sequence[Container]) -> list[Container]:
     """Return these containers as they are now."""
     now = {each.id: each for each in look(id=[each.id for each in containers])}
     return [now.get(each.id, Container(each.id, each.name, "removed")) for each in containers]
+
+
+def running_now(names: Sequence[str], project: str = "", label: str = "") -> list[Container]:
+    """Return what `choose` chooses of the containers that are up.
+
+    Raises:
+        ClusterError: the Docker engine cannot be used.
+    """
+    if not isinstance(why := engine.look(), str):
+        raise ClusterError(why.reason, why.remedy)
+    return choose(look(), names, project, label)
 
 
 def choose(up: Sequence[Container], names: Sequence[str], project: str, label: str) -> list[Container]:

@@ -58,6 +58,7 @@ from kingslayer.harness.cluster.session import run as run
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.harness.containers.api import Containers as Containers
 from kingslayer.harness.libraries.run import Workers as Workers
+from kingslayer.harness.libraries.server import Server as Server
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer

@@ -1,0 +1,68 @@
+"""A library's server while a run goes on: each worker reaches it through a link of its own."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import cast
+
+from kingslayer.errors import ContractError
+from kingslayer.harness.libraries.server import Address, Server
+from kingslayer.harness.libraries.server_nodes import SERVER, ServerNode, node_of
+from kingslayer.harness.relay.links import RelayLink, Way, linked
+from kingslayer.harness.run.store import NODES
+from kingslayer.protocols import Node
+
+
+class Served:
+    """A running server and the links to it. `nodes`, `relays` and `restart` are those of protocols.Cluster."""
+
+    def __init__(self, node: ServerNode, relays: Mapping[str, RelayLink]) -> None:
+        self.nodes = {SERVER: cast(Node, node)}
+        self.relays = relays
+        self._node = node
+
+    def address(self, seat: str) -> Address:
+        """Return the address that leads through the link of a seat. A seat without a link gets the server's own."""
+        link = self.relays.get(seat)
+        return self._node.address.at(link.ip, link.port) if link else self._node.address
+
+    async def restart(self, name: str) -> None:
+        """Start the server again, and wait until it takes connections."""
+        target = await self._node.start()
+        for link in self.relays.values():
+            link.lead_to(target)
+
+    async def lost(self) -> None:
+        """Raise ClusterError when the server has ended by itself. This is a job for the run."""
+        await self._node.lost()
+
+    def require_used(self, seat: str) -> None:
+        """Check the link of a seat whose worker must have talked to the server by now.
+
+        Raises:
+            ContractError: the link has carried nothing, so its faults would hit nothing.
+        """
+        if not self.relays[seat].carried_bytes:
+            message = f"the worker {seat} does not use the address that it was given, so no fault can reach it"
+            raise ContractError(f"{message}: let each worker connect to its own address, and share no connections")
+
+
+@asynccontextmanager
+async def serving(server: Server, seats: Sequence[str], folder: Path) -> AsyncIterator[Served]:
+    """Run a server and a link for each seat inside the block.
+
+    Args:
+        server: it is started if it has a command.
+        seats: the names of the links.
+        folder: of the run. It gets the server's log.
+
+    Raises:
+        UsageError, ClusterError: the server is not there, or does not start.
+    """
+    async with (
+        node_of(server, folder / NODES / SERVER / "server.log") as node,
+        linked(dict.fromkeys(seats, Way([await node.start()]))) as relays,
+    ):
+        yield Served(node, relays)
