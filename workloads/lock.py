@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from random import Random
+from types import MappingProxyType
 from typing import Any, Final
 
 from kingslayer.checkers.every_run.liveness import Liveness
@@ -27,6 +28,11 @@ LATE_MIN_S: Final = 2.0
 
 PAUSE_S: Final = 0.1
 """Mean time between two tries. If clients tried all the time, a waiting `acquire` would never get a lock."""
+
+HOT_KEYS: Final = ("0", "6")
+"""The values of the option `hot_keys`, the default first. The other locks are held for seconds, so they change hands
+only a few times in a short run."""
+HOT_TURNS: Final = 4
 
 
 class Identities:
@@ -104,11 +110,13 @@ class LockWorkload(HoldingWorkload):
 
     Args:
         options: ttl_s, the longest time to live in seconds. The others are one and two thirds of it.
+            hot_keys, how many more locks there are that a process holds only for one write.
     """
 
     name = "lock"
     summary = "clients take locks with a time to live; one client holds each at a time, and fencing tokens grow"
     facets: Sequence[str] = ("lock",)
+    options: Mapping[str, Sequence[str]] = MappingProxyType({**HoldingWorkload.options, "hot_keys": HOT_KEYS})
     usual_ttl_s = 3.0
     renewal, end, questions = "extend", "release", ("is_held",)
 
@@ -116,6 +124,7 @@ class LockWorkload(HoldingWorkload):
         super().__init__(options)
         self.late_s = LATE_TTLS * self.ttl_s
         self._keys = key_names(options, "l")
+        self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
 
     def client(self, facet: Lock) -> Client:
@@ -126,7 +135,7 @@ class LockWorkload(HoldingWorkload):
         """Take every lock once more."""
         take = Call("try_acquire", None, {"ttl_s": self.ttl_s})
         tries = until_ok(repeat(then(once(take), sleep(PAUSE_S))))
-        return on_keys(lambda: self._keys, 1, lambda _: tries)
+        return on_keys(lambda: self._keys + self._hot_keys, 1, lambda _: tries)
 
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""
@@ -136,9 +145,21 @@ class LockWorkload(HoldingWorkload):
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""
         while True:
+            yield from self._hurry(random)
             key = random.choice(self._keys)
             ttl_s = round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
             f = "try_acquire" if random.random() < 0.7 else "acquire"
             if (yield Call(f, key, {"ttl_s": ttl_s})) == "ok":
                 yield from self.use(random, key, ttl_s)
             yield random.uniform(0, 2 * PAUSE_S)
+
+    def _hurry(self, random: Random) -> Script:
+        """Take a few hot locks in turn, and give each back after one write."""
+        for _ in range(HOT_TURNS if self._hot_keys else 0):
+            key = random.choice(self._hot_keys)
+            outcome = yield Call("try_acquire", key, {"ttl_s": round(self.ttl_s / 3, 3)})
+            if outcome == "info":  # the node is in trouble
+                return
+            if outcome == "ok":
+                yield Call("write", key)
+                yield Call(self.end, key)

@@ -104,14 +104,14 @@ def require(kept: bool, method: str, returned: Any, rule: str) -> None:
         raise ContractError(f"{method} of the system returned {returned!r}", rule)
 
 
-def key_names(options: Mapping[str, Any], prefix: str) -> list[str]:
-    """Return as many names as the option `keys` says.
+def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allowed: Sequence[str] = KEYS) -> list[str]:
+    """Return as many names as an option says.
 
     Raises:
-        UsageError: it is none of KEYS.
+        UsageError: its value is not allowed.
     """
-    if (count := options.get("keys", KEYS[0])) not in KEYS:
-        raise UsageError(f"keys={count} is not possible", f"choose one of {', '.join(KEYS)}")
+    if (count := options.get(name, allowed[0])) not in allowed:
+        raise UsageError(f"{name}={count} is not possible", f"choose one of {', '.join(allowed)}")
     return [f"{prefix}{number}" for number in range(int(count))]
 
 

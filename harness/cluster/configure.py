@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -13,7 +13,13 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.cluster.registry import node_count, split_system
+from kingslayer.nemesis.schedule.language import SUFFIX
+from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.option import Option
+
+FAULTS_MIN: Final = 2
+FAULT_S_MIN: Final = 2.5
+"""Shorter faults, with the quiet after them, hardly disturb a cluster."""
 
 
 def read_options(
@@ -54,12 +60,20 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
     if "seed" not in values:
         config = replace(config, seed=secrets.randbelow(10**6))
-    if "interval" not in values:
-        config = replace(config, interval_s=workloads.interval_s(config.workload))
     if "nodes" not in values and (count := node_count(name)):
         config = replace(config, nodes=count)
     elif "nodes" not in values and config.hosts:
         config = replace(config, nodes=len(read_hosts(config.hosts)))
-    if config.upgrade_to and not config.schedule and not any(name.endswith(".toml") for name in config.nemesis):
+    has_file = config.schedule or any(name.endswith(SUFFIX) for name in config.nemesis)
+    if config.upgrade_to and not has_file:
         config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))
+    if "interval" not in values:
+        is_dealt = config.nemesis and not has_file and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
+        config = replace(config, interval_s=in_turn_s(config) if is_dealt else workloads.interval_s(config.workload))
     return config
+
+
+def in_turn_s(config: RunConfig) -> float:
+    """Return the workload's interval of faults; or a shorter one, so that each family has its turn if there is time."""
+    faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), int(config.time_limit_s / FAULT_S_MIN)))
+    return min(workloads.interval_s(config.workload), round(config.time_limit_s / (faults + 1), 3))

@@ -12,23 +12,19 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from kingslayer import forwarding, workloads
+from kingslayer import forwarding
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
 from kingslayer.harness.batch import search
 from kingslayer.harness.cluster import session
-from kingslayer.harness.cluster.configure import read_options
+from kingslayer.harness.cluster.configure import in_turn_s, read_options
 from kingslayer.harness.cluster.registry import SIMULATED, backend_name, split_system
 from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted
-from kingslayer.nemesis.schedule.run_plan import expand
 
-FAULTS_MIN: Final = 2
-FAULT_S_MIN: Final = 2.5
-"""Shorter faults, with the quiet after them, hardly disturb a cluster."""
 _SIMULATE: Final = f'add backend="{SIMULATED}", or choose the cluster by options of pytest'
 
 
@@ -103,8 +99,7 @@ class RunWorkload:
         }
         changes = {"seed": self._derived_seed(), **values, **merged}
         config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
-        in_turn_s = _interval_s(config.time_limit_s, len(expand(config.nemesis)))
-        usual_s = self._interval_s or min(workloads.interval_s(config.workload), in_turn_s)
+        usual_s = self._interval_s or in_turn_s(config)
         return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s))
 
     def _on_cluster(self, config: RunConfig) -> Result:
@@ -140,9 +135,16 @@ class RunWorkload:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:
             run = describe(self._test(), config, time.monotonic() - start, result)
-            self._item.user_properties += run.as_pairs()
+            known = self._known(result) if result else ""
+            self._item.user_properties += (run._replace(verdict="known") if known else run).as_pairs()
+        if known:
+            pytest.xfail(known)
         require_valid(result, replay)
         return result
+
+    def _known(self, result: Result) -> str:
+        """Return why the anomalies of a run do not fail the test; "" if they do."""
+        return ""
 
     def _derived_seed(self) -> int:
         source = f"{self._config.seed} {self._test()} {self._runs}"
@@ -186,12 +188,6 @@ def require_valid(result: Result, replay: str) -> None:
         raise AnomalyFound(message)
     if result.summary.verdict != "valid":
         raise Inconclusive(message)
-
-
-def _interval_s(limit_s: float, families: int) -> float:
-    """Return the mean time between faults that gives each family its turn, as far as there is time for it."""
-    faults = max(FAULTS_MIN, min(families, int(limit_s / FAULT_S_MIN)))
-    return round(limit_s / (faults + 1), 3)
 
 
 def without_group(item: pytest.Item) -> str:

@@ -25,6 +25,7 @@ from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
+from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
 from kingslayer.parts import UNPRIVILEGED
@@ -110,7 +111,8 @@ class ClusterSession:
 
     def runner(self, item: pytest.Item) -> RunWorkload:
         """Return the function with which a test runs workloads."""
-        return RunWorkload(self.config, item, self._store, self._cluster, self._given, self._interval_s)
+        kind = RunShipped if is_shipped(item) else RunWorkload
+        return kind(self.config, item, self._store, self._cluster, self._given, self._interval_s)
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""

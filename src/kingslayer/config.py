@@ -70,7 +70,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             "SECONDS",
             least=0.01,
             most=RUN_S_MAX,
-            by_default="6; 3 where leases expire",
+            by_default="6; 3 where leases expire; less in short runs",
         ),
     ] = 6.0
     seed: Annotated[int, Option("Seed of all random choices.", by_default="a new one")] = 0

@@ -19,6 +19,7 @@ from kingslayer.harness.cli.main import cli, main
 from kingslayer.harness.cluster import session
 from kingslayer.history import History
 from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.op import Op
 from kingslayer.verdict import Summary
 from kingslayer.workloads import WORKLOADS
@@ -343,6 +344,13 @@ def test_faults_are_short_where_something_expires() -> None:
 
     assert (interval_s("--workload", "lock"), interval_s("--workload", "register")) == (3.0, 6.0)
     assert interval_s("--workload", "lock", "--interval", "8") == 8.0
+
+
+@pytest.mark.parametrize(("words", "faults"), [("", 3), ("--nemesis kill", 2), ("--interval 6", 1)])
+def test_a_short_run_has_several_faults(words: str, faults: int) -> None:
+    """Each family has its turn in 12 s, unless the interval is given, as in every replay line."""
+    context = run.run.make_context("run", ["memory", "--time-limit", "12", *words.split()])
+    assert len(plan_run(run.config("memory", context.params)).steps) == faults
 
 
 def test_a_missing_report_is_not_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kingslayer.config import RunConfig
+from kingslayer.harness.cluster.configure import in_turn_s
 from kingslayer.harness.plugin.cases import MIX_SIZE, mixes
-from kingslayer.harness.plugin.runs import _interval_s
 
 WORKLOADS = ["register", "set", "append"]
 FAMILIES = [f"family{number}" for number in range(10)]
@@ -40,4 +41,5 @@ def test_nothing_to_mix() -> None:
 )
 def test_interval(limit_s: float, families: int, interval_s: float) -> None:
     """Each family gets its turn, unless the faults would be too short; at least two faults come."""
-    assert _interval_s(limit_s, families) == interval_s
+    config = RunConfig(system="memory", time_limit_s=limit_s, nemesis=tuple(FAMILIES[:families]))
+    assert in_turn_s(config) == interval_s

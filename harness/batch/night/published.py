@@ -1,0 +1,49 @@
+"""What docs/findings.md says of the shipped systems, as data: published.toml. Hunts and the shipped suite use it."""
+
+from __future__ import annotations
+
+import functools
+from pathlib import Path
+from typing import Final
+
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch.night.signs import Signs
+from kingslayer.history import History
+from kingslayer.nemesis import family
+from kingslayer.settings_files import read_toml
+from kingslayer.verdict import Anomaly
+
+_CRASHES: Final = ("server crashed", "restart loop", "panic")
+"""A weak promise does not explain these."""
+
+
+class Published(Signs, frozen=True, kw_only=True):
+    """A bug in some releases of a system; or, without `versions`, a promise that the system does not make."""
+
+    system: str
+    versions: tuple[str, ...] = ()
+    note: str
+
+
+@functools.cache
+def published() -> list[Published]:
+    """Return all entries."""
+    return read_toml(Path(__file__).with_suffix(".toml"), dict[str, list[Published]])["finding"]
+
+
+def _of(config: RunConfig) -> list[Published]:
+    """Return the entries of a run's system. The bugs of a release say nothing of a user's build, which may fix them."""
+    release = "" if config.binary or config.image else config.version
+    return [each for each in published() if each.system == config.system and release in (each.versions or (release,))]
+
+
+def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
+    """Return the note of the entry that fits an anomaly; "" if there is none."""
+    entries = (each for each in _of(config) if each.kinds or anomaly.kind not in _CRASHES)
+    return next((each.note for each in entries if each.fit(anomaly, config, history)), "")
+
+
+def why_unpromised(config: RunConfig, name: str) -> str:
+    """Return why nothing that a run checks is promised under a family of faults; "" if it is promised."""
+    tags = (name, *family(name).effects)
+    return next((each.note for each in _of(config) if not each.kinds and each.are_possible(config, tags)), "")

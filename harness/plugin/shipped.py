@@ -1,0 +1,41 @@
+"""The runs of the shipped suite. It is a newcomer's first session, so it is dense, and fails only for news."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer import workloads
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch.night.published import explanation
+from kingslayer.harness.plugin.runs import RunWorkload
+from kingslayer.harness.run.observer import Result
+from kingslayer.workloads import suite
+
+DENSE: Final = {"hot_keys": "6"}
+"""Options for the workloads that have them."""
+
+
+def is_shipped(item: pytest.Item) -> bool:
+    """Say whether a test is the shipped suite's, under whatever name pytest has imported it."""
+    return item.path.resolve() == Path(suite.__file__).resolve()
+
+
+class RunShipped(RunWorkload):
+    """Runs the workloads of the shipped suite. A user's own test fails for every anomaly: it may be about that one."""
+
+    def _configure(self, values: Mapping[str, Any]) -> RunConfig:
+        config = super()._configure(values)
+        offered = workloads.find(config.workload)({}).options
+        return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
+
+    def _known(self, result: Result) -> str:
+        summary = result.summary
+        notes = [(each.kind, explanation(each, result.record.config, result.history)) for each in summary.anomalies]
+        if summary.interrupted or not notes or not all(note for _, note in notes):
+            return ""
+        return f"known, see docs/findings.md: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"
