@@ -69,7 +69,9 @@ def examine() -> Iterator[Ability]:
 def _sources() -> Iterator[Ability]:
     """Yield where servers can come from, and the room for them."""
     mirror = os.environ.get(MIRROR, "")
-    releases = mirror != "none" and f"etcd, ZooKeeper, NATS and Consul from {mirror or 'their sites'} (not tried)"
+    releases = (
+        mirror != "none" and f"etcd, ZooKeeper, NATS, Consul and Kubernetes from {mirror or 'their sites'} (not tried)"
+    )
     yield _either("makers' releases", releases, f"{MIRROR} is none", f"unset {MIRROR}")
     has_engine = isinstance(engine.look(), str)
     sources = {"this host's apt": find_mirror(), "Debian's image": has_engine, "conda-forge": conda_client()}

@@ -76,10 +76,11 @@ class _Known:
 
     Attributes:
         newest: the newest revision.
-        compacted: the first revision that a watch can start from.
+        compacted: the first revision that a watch can start from, as far as the clients know.
         next: by prefix, the revision after the last one that a watch delivered.
         written: by prefix, the newest revision of an acknowledged write.
         from_now: whether the service stores no changes, so that a watch can only begin now.
+        expires: whether the service drops old changes by itself, so that nobody asks for a compaction.
     """
 
     def __init__(self) -> None:
@@ -88,6 +89,15 @@ class _Known:
         self.next: dict[str, int] = {}
         self.written: dict[str, int] = {}
         self.from_now = False
+        self.expires = False
+
+    def refused(self, observed: Any) -> None:
+        """Note what the error of a watch or a compaction tells about the changes that the service stores."""
+        self.from_now |= observed == FROM_NOW
+        if isinstance(observed, dict) and "from" in observed:
+            self.expires, observed = True, observed["from"]
+        if type(observed) is int:
+            self.compacted = max(self.compacted, observed)
 
     def wrote(self, key: str, revision: int) -> None:
         """Note an acknowledged write."""
@@ -134,7 +144,11 @@ class WatchClient(FacetClient):
             self._known.newest = max(self._known.newest, newest)
             return newest
         if call.f == "compact":
-            await self._facet.compact(call.value)
+            try:
+                await self._facet.compact(call.value)
+            except Definite as reason:
+                self._known.refused(reason.observed)
+                raise
             self._known.compacted = max(self._known.compacted, call.value)
             return call.value
         raise ContractError(f"a watch has no operation {call.f!r}")
@@ -152,9 +166,7 @@ class WatchClient(FacetClient):
         except TimeoutError:
             pass
         except OpError as reason:
-            self._known.from_now |= reason.observed == FROM_NOW
-            if type(reason.observed) is int:
-                self._known.compacted = max(self._known.compacted, reason.observed)
+            self._known.refused(reason.observed)
             if not changes:
                 raise
             found["ended"] = reason.error
@@ -230,7 +242,9 @@ class WatchWorkload:
     def _look(self, random: Random) -> Call:
         revision = self._known.newest - KEPT
         if revision > self._known.compacted and not self._known.from_now and random.random() < 0.3:
-            return Call("compact", None, revision)
+            if not self._known.expires:
+                return Call("compact", None, revision)
+            self._known.compacted = revision  # or watches would start ever further back, and not catch up in time
         return Call("revision")
 
     def _last(self, prefix: str) -> Call:

@@ -28,7 +28,8 @@ class WatchChecker:
       [[revision, key, value], …]} in the order of their arrival, where the value of a deletion is null, and "late", the
       changes that came after the watch was cancelled. A change without a value is one whose value the watch does not
       deliver. A watch that failed and `observed` a revision was refused because its start is compacted. One that
-      `observed` "now" was refused because the service only has watches from now.
+      `observed` "now" was refused because the service only has watches from now. One that `observed` {"from"} was
+      refused by a service that may drop old changes at any time, which is never an anomaly.
 
     Detects:
 
@@ -87,6 +88,8 @@ def _unchecked(watches: WatchHistory) -> Iterator[str]:
     """Yield what could not be checked, because the service promises less."""
     if not watches.with_values:
         yield "Values were not compared, because the watches deliver only the keys that changed."
+    if watches.expired:
+        yield "Watches that were refused as too old were not judged: the service may drop old changes at any time."
     if watches.from_now:
         because = "because the service keeps no past changes"
         yield f"Every watch began now, {because}. So changes between two watches were not checked."

@@ -67,7 +67,8 @@ class WatchHistory:
     Attributes:
         deliveries: everything that the watches delivered.
         with_values: whether every watch delivers values. If not, no values are compared.
-        from_now: how many watches were refused because the service only has watches from now.
+        from_now: the watches that were refused because the service only has watches from now.
+        expired: the watches that were refused by a service that may drop old changes at any time.
         writes: in the order of their invocations.
         watches: those that delivered a change, in the order of their completions.
         late: those that delivered a change after they were cancelled.
@@ -79,6 +80,7 @@ class WatchHistory:
     deliveries: Deliveries
     with_values: bool = True
     from_now: list[Operation] = field(default_factory=list)
+    expired: list[Operation] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
     watches: list[Watch] = field(default_factory=list)
     late: list[Watch] = field(default_factory=list)
@@ -213,6 +215,8 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
     if completion.type == "fail":
         if completion.observed == FROM_NOW:
             found.from_now.append(operation)
+        elif isinstance(completion.observed, dict) and "from" in completion.observed:
+            found.expired.append(operation)
         elif type(completion.observed) is int:
             found.refused.append(Watch(operation, prefix, start, [], []))
         return

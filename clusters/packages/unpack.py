@@ -18,7 +18,7 @@ _AR_HEADER_BYTES: Final = 60
 
 
 def unpack(archive: Path, files: Path) -> None:
-    """Unpack an archive, or copy a folder, into a folder that may have files of other archives.
+    """Unpack an archive, or copy a folder or a program, into a folder that may have files of other archives.
 
     Raises:
         SourceError: the archive is damaged.
@@ -26,6 +26,8 @@ def unpack(archive: Path, files: Path) -> None:
     try:
         if archive.is_dir():
             shutil.copytree(archive, files, symlinks=True, dirs_exist_ok=True)
+        elif not archive.suffix:
+            shutil.copyfile(archive, files / archive.name).chmod(0o755)
         elif archive.suffix == ".deb":
             _untar(_data_of(archive.read_bytes()), files, "tar_filter")  # packages have absolute links
             _turn_links(files)

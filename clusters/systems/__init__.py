@@ -12,6 +12,7 @@ SYSTEMS: Final[Mapping[str, str]] = {
     "redis": "kingslayer.clusters.systems.redis:Redis",
     "redlock": "kingslayer.clusters.systems.redlock:Redlock",
     "consul": "kingslayer.clusters.systems.consul:Consul",
+    "kubernetes": "kingslayer.clusters.systems.kubernetes:Kubernetes",
     "coordinator": "kingslayer.clusters.systems.coordinator.system:Coordinator",
     "memory": "kingslayer.clusters.systems.memory:Memory",
     "noop": "kingslayer.clusters.systems.noop:Noop",

@@ -22,6 +22,7 @@ import pytest
 from kingslayer.harness.plugin import options
 
 if TYPE_CHECKING:
+    from kingslayer.clusters.systems.kubernetes.local import ApiServer
     from kingslayer.harness.cluster.standing import StandingCluster
     from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.plugin.session import ClusterSession
@@ -125,6 +126,15 @@ def containers() -> Iterator[Containers]:
     __tracebackhide__ = True
     yield (fixture := Containers())
     fixture.close()
+
+
+@pytest.fixture(scope="session")
+def kube_apiserver(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    """A real API server of Kubernetes on this host, for all tests of the session. It has no kubelet."""
+    from kingslayer.harness.plugin.kubernetes import serve
+
+    __tracebackhide__ = True
+    yield from serve(pytestconfig, tmp_path_factory.mktemp("kube-apiserver"))
 
 
 @pytest.fixture

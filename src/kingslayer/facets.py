@@ -160,7 +160,8 @@ class Watch(Facet, Protocol):
         """Drop the stored changes before `revision`.
 
         Raises:
-            Definite: they were dropped before, or the revision does not exist yet.
+            Definite: they were dropped before, or the revision does not exist yet; or the service only drops changes
+                by itself. In the last case, pass {"from": 1} as `observed`, and nobody asks again.
         """
 
     def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
@@ -168,7 +169,8 @@ class Watch(Facet, Protocol):
 
         Raises:
             Definite: the connection broke; or the changes from `start` on are not stored any more. In the second case,
-                pass the first revision that is stored as `observed`, or FROM_NOW if the service stores none.
+                pass the first revision that is stored as `observed`, or FROM_NOW if the service stores none. If it may
+                drop changes at any time, without `compact`, pass {"from": a revision at which a watch can start}.
         """
 
     async def cancel(self) -> Sequence[Change]:

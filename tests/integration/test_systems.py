@@ -207,6 +207,7 @@ class Whole(NamedTuple):
         fault: the only one, in the schedule language; or else `words` choose the faults.
         ok: operations that succeed at least.
         limit_s, interval_s: of the run, where the machine is fast enough for them.
+        long: it is run by `make long` only.
     """
 
     system: str
@@ -217,11 +218,13 @@ class Whole(NamedTuple):
     ok: int = 100
     limit_s: float = 4
     interval_s: float = 1.6
+    long: bool = False
 
 
 NODES: Final = ("--nodes", "3", "--nemesis")
 LEASE: Final = ("--workload", "lease", *NODES, "partition,kill")
 ELECTION: Final = ("--workload", "election", "--option", "ttl_s=1", *NODES, "partition,kill")
+WATCH: Final = ("--workload", "watch", *NODES)
 FAULT: Final = "fault.toml"
 LAGGING: Final = """kind = "packets"
 at = 1
@@ -243,13 +246,21 @@ WHOLE: Final = (
     Whole("redis", "docker", (*NODES, FAULT), "invalid", ALL_KILLED, limit_s=5),
     Whole("consul", "netns", (*NODES, "partition,kill")),
     Whole("consul", "netns", ELECTION, ok=20),
+    Whole("kubernetes", "docker", (*NODES, "partition,kill"), limit_s=12, interval_s=5, long=True),
+    Whole("kubernetes", "netns", (*NODES, FAULT, "--reads", "any"), "invalid", LAGGING, limit_s=5, long=True),
+    Whole("kubernetes", "netns", ELECTION, ok=20, limit_s=12, interval_s=5, long=True),
+    Whole("kubernetes", "netns", (*WATCH, "partition,kill"), limit_s=12, interval_s=5, long=True),
 )
 
 
 @pytest.mark.parametrize(
     "whole",
     [
-        pytest.param(whole, marks=getattr(pytest.mark, whole.backend), id="-".join(whole[:2] + whole.words))
+        pytest.param(
+            whole,
+            marks=[getattr(pytest.mark, whole.backend), *[pytest.mark.long] * whole.long],
+            id="-".join(whole[:2] + whole.words),
+        )
         for whole in WHOLE
     ],
 )

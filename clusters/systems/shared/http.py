@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from kingslayer.errors import Definite, Indefinite
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 REPLY_BYTES_MAX: Final = 1 << 20
 HEAD_BYTES_MAX: Final = 1 << 16
@@ -101,11 +104,13 @@ class HttpConnection:
     Args:
         address: "ip:port".
         headers: more header lines for each request, each with its line end.
+        tls: for HTTPS.
     """
 
-    def __init__(self, address: str, headers: str = "") -> None:
+    def __init__(self, address: str, headers: str = "", tls: SSLContext | None = None) -> None:
         self._address = address
         self._headers = headers
+        self._tls = tls
         self._client: _Client | None = None
 
     async def open(self) -> None:
@@ -116,8 +121,9 @@ class HttpConnection:
         """
         await self.close()
         host, _, port = self._address.rpartition(":")
+        loop = asyncio.get_running_loop()
         async with asyncio.timeout(OPEN_TIMEOUT_S):
-            _, self._client = await asyncio.get_running_loop().create_connection(_Client, host, int(port))
+            _, self._client = await loop.create_connection(_Client, host, int(port), ssl=self._tls)
 
     async def close(self) -> None:
         """Disconnect. The request under way fails."""
@@ -138,7 +144,7 @@ class HttpConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {error or 'not in time'}") from None
+                raise Definite(f"no connection: {str(error) or 'not in time'}") from None
         assert self._client is not None
         usable = False
         try:

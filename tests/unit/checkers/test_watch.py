@@ -302,6 +302,15 @@ def test_a_service_without_past_changes() -> None:
     assert WatchChecker().check(history([ONE, watch(None, C1)])).reasons == ()
 
 
+def test_a_service_that_drops_changes_by_itself() -> None:
+    """It may refuse a watch although nobody has compacted, and the verdict says that this was not judged."""
+    items = [ONE, watch(None, C1)]
+    assert WatchChecker().check(history([*items, refused(1, 9)])).status == "invalid"
+    verdict = WatchChecker().check(history([*items, refused(1, 9)._replace(answer={"from": 9})]))
+    assert verdict.status == "valid"
+    assert "refused as too old were not judged" in verdict.reasons[0]
+
+
 @pytest.mark.parametrize("form", kernel_forms.FORMS)
 def test_both_forms_of_the_kernel_take_deliveries_apart(form: str) -> None:
     """Changes become columns in which equal keys and values have one number. Malformed changes are reported."""

@@ -47,6 +47,7 @@ def system(name: str, **values: str) -> Any:
         ("etcd", "etcd Version: 3.7.0-alpha.0", "3.7.0-alpha.0"),
         ("nats", "nats-server: v2.11.0-dev", "2.11.0-dev"),
         ("consul", "Consul v1.21.4+ent", "1.21.4"),
+        ("kubernetes", "Kubernetes v1.36.0-alpha.1.7+5c2f1d0-dirty", "1.36.0-alpha.1.7+5c2f1d0-dirty"),
         ("redis", "Valkey server v=9.1.0 sha=00000000:0", "9.1.0"),
         ("redlock", "Redis server v=255.255.255 sha=00000000:0", "255.255.255"),
         ("coordinator", "coordinator 1", "1"),

@@ -18,6 +18,7 @@ import pytest
 from kingslayer.clusters.packages.sources import MIRROR, go_machine
 from kingslayer.clusters.systems.consul import Consul
 from kingslayer.clusters.systems.etcd import Etcd
+from kingslayer.clusters.systems.kubernetes import Kubernetes
 from kingslayer.clusters.systems.nats import Nats
 from kingslayer.clusters.systems.shared.server import ServerSystem
 from kingslayer.clusters.systems.zookeeper import ZooKeeper, install
@@ -90,6 +91,17 @@ def test_a_release_is_installed(
     """The makers come first, for the default version and for any other."""
     publish(site / archive, member, sums)
     (program,) = map(Path, system(version).installed.command)
+    assert program.read_text() == "program"
+    assert program.stat().st_mode & 0o555 == 0o555
+
+
+def test_a_release_may_be_a_bare_program(site: Path) -> None:
+    """Kubernetes publishes its API server without an archive, and its checksum without a name."""
+    folder = site / f"dl.k8s.io/release/v1.35.0/bin/linux/{go_machine()}"
+    folder.mkdir(parents=True)
+    (folder / "kube-apiserver").write_text("program")
+    (folder / "kube-apiserver.sha256").write_text(hashlib.sha256(b"program").hexdigest())
+    (program,) = map(Path, Kubernetes("1.35.0").installed.command)
     assert program.read_text() == "program"
     assert program.stat().st_mode & 0o555 == 0o555
 

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from kingslayer.errors import ContractError, Definite, Indefinite
 from kingslayer.facets import FROM_NOW, Change
 from kingslayer.op import Call
-from kingslayer.workloads.watch import PREFIXES, WatchWorkload
+from kingslayer.workloads.watch import KEPT, PREFIXES, WatchWorkload
 from tests.unit.workloads.test_register import asked
 
 
@@ -43,6 +43,8 @@ class Scripted:
 
     async def compact(self, revision: int) -> None:
         self.calls.append(("compact", revision))
+        if self.failure:
+            raise self.failure
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         self.calls.append(("watch", prefix, start))
@@ -157,6 +159,18 @@ def test_where_watches_only_begin_now_no_other_start_is_asked_for_again() -> Non
     last = [workload._last(prefix) for prefix in PREFIXES]
     assert [call.value["start"] for call in last] == [None] * 3
     assert all("until" not in call.value for call in last)
+
+
+@pytest.mark.parametrize("refused", [WATCH, Call("compact", None, 5)], ids=["watch", "compact"])
+def test_a_service_that_drops_changes_by_itself_is_asked_for_no_compaction(refused: Call) -> None:
+    """Either refusal tells it. The final watches still start near the end, so they have few changes to catch up on."""
+    workload = WatchWorkload({})
+    done(Scripted(), Call("revision"), workload)
+    with pytest.raises(Definite):
+        done(Scripted(failure=Definite("too old", observed={"from": 3})), refused, workload)
+    assert workload._last("a/").value["start"] == 3
+    assert "compact" not in {call.f for _, call in asked(workload.generator(), 1000)}
+    assert workload._last("a/").value["start"] == 100 - KEPT
 
 
 def test_a_value_that_is_not_told_is_left_out() -> None:

@@ -1,0 +1,90 @@
+"""Facet "watch" on Kubernetes: one ConfigMap for each key. Revisions are resourceVersions."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
+from http import HTTPStatus
+from typing import Any
+
+from kingslayer.clusters.systems.kubernetes.connection import (
+    CONFIG_MAPS,
+    Connection,
+    Refused,
+    config_map,
+    name_of,
+    value_of,
+    version_of,
+)
+from kingslayer.errors import Definite, Indefinite
+from kingslayer.facets import Change
+
+
+class KubernetesWatch(Connection):
+    """Writes and watches through one API server.
+
+    The API selects by labels, not by prefixes. So the part of a key up to its first "/" is a label.
+    """
+
+    async def put(self, key: str, value: Any) -> int:
+        """Set the value. A random field makes this a change even if the value is the same."""
+        data = {"key": key, "value": value, "write": secrets.token_hex(8)}
+        return version_of(await self.apply(config_map(_name(key), data, folder=name_of(_folder(key)))))
+
+    async def delete(self, key: str) -> int | None:
+        """Remove the key, unless somebody changes it meanwhile. Only a watch tells the revision of a deletion."""
+        selector = f"metadata.name={_name(key)}"
+        listed = await self.look(CONFIG_MAPS, fieldSelector=selector)
+        if not listed["items"]:
+            return None
+        unchanged = {"preconditions": {"resourceVersion": listed["items"][0]["metadata"]["resourceVersion"]}}
+        await self.send("DELETE", f"{CONFIG_MAPS}/{_name(key)}", unchanged)
+        try:
+            async with aclosing(self.events(CONFIG_MAPS, version_of(listed), fieldSelector=selector)) as events:
+                kind, removed = await anext(events)
+        except Definite as error:
+            raise Indefinite(f"deleted at an unknown revision: {error.error}") from None
+        if kind != "DELETED":
+            raise Indefinite(f"deleted at an unknown revision: the next event is {kind}")
+        return version_of(removed)
+
+    async def revision(self) -> int:
+        """Return the resourceVersion of a consistent list, which is empty."""
+        return version_of(await self.look(CONFIG_MAPS, fieldSelector="metadata.name=none"))
+
+    async def compact(self, revision: int) -> None:
+        """Refuse: the API has no such request."""
+        raise Definite("the API server drops old changes by itself", observed={"from": 1})
+
+    async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
+        """Watch from a revision; without one, list and then watch."""
+        after = await self.revision() if start is None else max(1, start - 1)  # nothing changes at revision 1
+        folder = _folder(prefix)
+        selector = f"folder={name_of(folder)}" if folder else "folder"
+        try:
+            async with aclosing(self.events(CONFIG_MAPS, after, labelSelector=selector)) as events:
+                async for kind, changed in events:
+                    key = value_of(changed, "key")
+                    if prefix == folder or key.startswith(prefix):  # what the server selects, the checker judges
+                        yield Change(key, version_of(changed), None if kind == "DELETED" else value_of(changed))
+        except Refused as refusal:
+            if refusal.code != HTTPStatus.GONE:
+                raise
+            named = re.search(r"\((\d+)\)$", refusal.error)  # "too old resource version: 7 (58)"
+            oldest = int(named[1]) if named else await self.revision()
+            raise Definite(refusal.error, observed={"from": oldest + 1}) from None
+
+    async def cancel(self) -> Sequence[Change]:
+        """Return nothing: a watch ends with its connection, and the server confirms nothing."""
+        return []
+
+
+def _name(key: str) -> str:
+    return f"watch-{name_of(key)}"
+
+
+def _folder(key: str) -> str:
+    """Return a key up to its first "/"; empty if it has none."""
+    return key[: key.find("/") + 1]

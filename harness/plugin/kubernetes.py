@@ -1,0 +1,30 @@
+"""The fixture `kube_apiserver`: one API server of Kubernetes for the tests of a session."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from kingslayer.clusters.systems.kubernetes import Kubernetes
+from kingslayer.clusters.systems.kubernetes.local import ApiServer, api_server
+from kingslayer.errors import HarnessError
+from kingslayer.harness.cluster.registry import split_system
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.session import Downloads
+
+
+def serve(config: pytest.Config, folder: Path) -> Iterator[ApiServer]:
+    """Yield a server that works in an empty folder. `--cluster-system=kubernetes` lets the session choose its build."""
+    __tracebackhide__ = True
+    Downloads.show()
+    name, version = split_system(options.system(config))
+    chosen = (version, {"binary": options.value(config, "--cluster-binary")}) if name == Kubernetes.name else ("", {})
+    with ExitStack() as stack:
+        try:
+            server = stack.enter_context(api_server(folder, Kubernetes(*chosen)))
+        except HarnessError as error:
+            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        yield server
