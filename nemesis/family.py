@@ -42,6 +42,8 @@ class Family:
         needs: the capability that the system must have. None if every system will do.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
+        may_use: parts that it acts on where the backend has them.
+        decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
     """
 
     name: str
@@ -56,6 +58,8 @@ class Family:
     needs: type | None = None
     why_not_in_all: str = ""
     uses: tuple[str, ...] = ()
+    may_use: tuple[str, ...] = ()
+    decides: tuple[str, ...] = ()
 
     @property
     def needs_client_processes(self) -> bool:
@@ -66,6 +70,11 @@ class Family:
     def needs_relays(self) -> bool:
         """Whether its faults act on single connections, so that clients must connect through relays."""
         return RELAYS in self.uses
+
+    @property
+    def waits(self) -> bool:
+        """Whether its faults wait for their moment themselves. They get the length of their step as `within_s`."""
+        return "within_s" in self.params.__struct_fields__
 
     @property
     def needs_next_version(self) -> bool:

@@ -6,7 +6,9 @@ import asyncio
 from dataclasses import dataclass
 from typing import Any, Final
 
-from kingslayer.config import When
+from msgspec.structs import replace
+
+from kingslayer.config import Schedule, When
 from kingslayer.errors import Definite, InternalError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
@@ -47,6 +49,7 @@ class Nemesis:
         self._watcher = watcher
         self._active: dict[int, _Active] = {}
         self._moments: dict[int, Moment] = {}
+        self._decided: dict[int, dict[str, Any]] = {}
 
     async def open(self) -> None:
         """Do nothing: there is no connection."""
@@ -86,6 +89,12 @@ class Nemesis:
     def verified(self) -> list[str]:
         """Return the families of the active faults that were verified."""
         return [each.family.name for each in self._active.values() if each.verified]
+
+    def followed(self, schedule: Schedule) -> Schedule:
+        """Return a schedule with the parameters that its faults have decided, so that a replay does the same."""
+        return Schedule(
+            tuple(replace(step, params=step.params | self._decided.get(step.fault, {})) for step in schedule.steps)
+        )
 
     async def heal_all(self) -> list[Exception]:
         """Heal every active fault, the latest first, and return the errors."""
@@ -131,7 +140,13 @@ class Nemesis:
             if common := conflict(each, nodes, other.family, other.nodes):
                 raise Definite(f"fault {key} ({other.family.name}) is active and holds {common}")
         active = self._active[number] = _Active(each, fault, nodes, asyncio.get_running_loop().time())
-        resolved = await fault.inject()
+        try:
+            resolved = await fault.inject()
+        except Definite:
+            if each.waits:
+                del self._active[number]
+            raise
+        self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
         evidence = await fault.verify()
         active.verified = True
         notes = [part["note"] for part in (aimed, resolved) if "note" in part]

@@ -31,6 +31,13 @@ _TARGETS: Final = {
     "leader": "the leader",
     "all-but-leader": "all but the leader",
 }
+_DONE: Final = {
+    "kill": "killed {}",
+    "power": "cut the power of {}",
+    "tear": "killed {}",
+    "fail": "gave {} an I/O error",
+    "delay": "held {}",
+}
 
 Links = Mapping[str, frozenset[str]]
 """To each node those that it does not hear; nodes that hear all are left out."""
@@ -45,6 +52,8 @@ def fault_text(fault: FaultWindow) -> str:
 def params_text(fault: FaultWindow) -> str:
     """Return a fault's parameters in plain words, without its kind and its evidence."""
     params = fault.params
+    if isinstance(params.get("hits"), Mapping):
+        return _hits(params)
     head = []
     if "shape" in params:
         head.append(_shape(params))
@@ -72,6 +81,21 @@ def evidence_text(fault: FaultWindow) -> str:
         if isinstance(evidence.get("states"), Mapping):
             evidence = evidence["states"]
     return words.cut(words.plain(evidence), 300)
+
+
+def _hits(params: Mapping[str, Any]) -> str:
+    """Return what happened at a point: `killed n2 in fdatasync of member/wal, call 14`."""
+    alike: dict[tuple[str, str], list[str]] = {}
+    for node, hit in params["hits"].items():
+        if isinstance(hit, Mapping):
+            where = f"in {words.plain(hit.get('site'))}"
+            where += f", call {words.plain(hit.get('nth'))}" if "nth" in params else ""
+            torn = hit.get("torn")
+            where += f", after {' of '.join(map(words.plain, torn))} bytes" if isinstance(torn, list | tuple) else ""
+            alike.setdefault((_DONE.get(str(hit.get("action")), "hit {}"), where), []).append(words.plain(node))
+    parts = ["; ".join(f"{done.format(' '.join(nodes))} {where}" for (done, where), nodes in alike.items())]
+    parts += [f"during {words.plain(params['during'])}"] if params.get("during", "work") != "work" else []
+    return words.cut(", ".join(filter(None, [*parts, _moment(params), words.plain(params.get("note", ""))])), 300)
 
 
 def _moment(params: Mapping[str, Any]) -> str:

@@ -14,6 +14,7 @@ from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
 from kingslayer.clusters.agent.processes import Refused, descendants, is_runtime, parents
 from kingslayer.clusters.agent.rights import spawn
+from kingslayer.clusters.agent.seccomp import Seccomp
 
 if TYPE_CHECKING:
     import subprocess
@@ -46,7 +47,7 @@ class Machine:
 
     def __init__(self, reply: Callable[[dict[str, Any]], None]) -> None:
         self.reply = reply
-        self.selector = selectors.DefaultSelector()
+        self.selector = selectors.PollSelector()  # unlike epoll, it lets a held call hand its processor to us
         self.jobs = Jobs(self.selector)
         self.ip = ""
         self.peers: list[str] = []
@@ -63,6 +64,13 @@ class Machine:
     def firewall(self) -> Firewall:
         """The agent's own rules in the node's firewall."""
         return Firewall()
+
+    @functools.cached_property
+    def seccomp(self) -> Seccomp:
+        """The filter of system calls, which all later children get. Raises Refused if this kernel has none."""
+        seccomp = Seccomp(self.selector)
+        self.spawn = seccomp.spawn
+        return seccomp
 
     def family(self) -> list[int]:
         """Return the server's process and all processes below it; empty if the server is dead."""

@@ -26,7 +26,11 @@ from kingslayer.errors import ClusterError
 from kingslayer.protocols import Node, Unavailable
 
 FOLDER = "/var/lib/kingslayer"  # a volume, since databases may not work on the image's own file system
-CAPABILITIES = {"links": "NET_ADMIN", "packets": "NET_ADMIN", "clock": "SYS_PTRACE", "disk": "SYS_ADMIN"}
+CAPABILITIES = {
+    **dict.fromkeys(("links", "packets"), "NET_ADMIN"),
+    **dict.fromkeys(("clock", "file_points"), "SYS_PTRACE"),
+    "disk": "SYS_ADMIN",
+}
 """What the agent needs for a part of a node, beyond the usual capabilities of a container. The server gets none."""
 DISK_OPTIONS = [
     "--device-cgroup-rule=c 10:237 rw",  # loop devices

@@ -19,6 +19,7 @@ from kingslayer.parts import PARTS
 
 PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
+NO_SECCOMP_HINT = "leave crash-point and disk out of the faults (--nemesis, --cluster-nemesis), or use a newer kernel"
 WIPE_TIMEOUT_S = 30.0  # the data may be gigabytes
 IMAGE_TIMEOUT_S = 60.0  # a node without overlays copies the image
 
@@ -55,6 +56,8 @@ class RemoteNode:
         try:
             await self.carrier.call("setup", ip=self.ip, folder=self.folder, peers=peers, parts=sorted(parts))
         except ClusterError as error:
+            if "seccomp" in error.message:
+                raise ClusterError(error.message, NO_SECCOMP_HINT) from None
             if error.hint or "disk" not in parts:
                 raise
             raise ClusterError(error.message, NO_DISK_HINT) from None

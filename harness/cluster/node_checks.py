@@ -6,6 +6,7 @@ The answers are events of the history. Checkers and judge decide on them.
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -20,6 +21,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_stall
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
+from kingslayer.nemesis.points import summed
 from kingslayer.op import CONDITION, DIGEST, ENDED, LOG
 from kingslayer.protocols import HasLogPatterns, Node, NodeDigest
 
@@ -112,6 +114,15 @@ async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -
         return None
     recorder.record(process, "ok", DIGEST, name, None, {"at": digest.at, "digest": digest.digest})
     return digest
+
+
+async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
+    """Store the sites that the servers were seen to visit, if they were watched for faults at points."""
+    parts = [part for part in ("file_points", "function_points") if part in cluster.parts]
+    with suppress(HarnessError):  # record_ends records that a machine is gone
+        if found := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
+            sites = {name: {"visits": site.visits, "hits": site.hits} for name, site in summed(found).items()}
+            folder.write(files.SITES, json.dumps(sites, indent=1).encode())
 
 
 async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:

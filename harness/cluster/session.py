@@ -274,7 +274,8 @@ def run(
         stop = Stop()
         with stopped_by_signals(stop, told.warn, may_block_s(session.system)):
             told.phase(f"starting {amount(config.nodes, 'node')}")
-            async with session.cluster(config, stop, parts_for(families_of(prepared.schedule))) as cluster:
+            parts = parts_for(families_of(prepared.schedule), session.backend.lacks)
+            async with session.cluster(config, stop, parts) as cluster:
                 return await Run(ClusterSubject(cluster, *prepared), Path(store), told, stop, has_report).execute()
 
     return run_loop(whole(), session.backend.new_loop(config.seed))

@@ -71,7 +71,10 @@ class ClusterSubject(Subject):
             finally:
                 with run.stop.on_error():
                     await cluster.end_clients()
+        if self._faults is not None:
+            self.schedule = self._faults.followed(self.schedule)
         with run.stop.on_error():
+            await run.briefly(node_checks.store_sites(cluster, run.folder))
             await run.briefly(node_checks.record_ends(cluster, run.recorder))
             await run.briefly(node_checks.record_stalls(cluster, run.recorder))
             await run.briefly(node_checks.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn))

@@ -86,7 +86,7 @@ class ClusterSession:
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         self._families = self.config.nemesis if self._chosen else possible
         named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any
-        parts = nemesis.parts_for(self._families if named else possible)
+        parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
         self._cluster = StandingCluster(session, config, store, Log(), parts)
 

@@ -19,6 +19,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple, Protocol
 
+from msgspec.structs import replace
+
 from kingslayer.config import RunConfig, RunRecord, Schedule
 from kingslayer.errors import HarnessError, describe
 from kingslayer.generator import Generator, nemesis, sequence, stagger, time_limit
@@ -73,7 +75,7 @@ class Subject(ABC):
     Attributes:
         kind: its name in run.json, by which `kingslayer check` finds the criteria again (harness/subjects.py).
         config: with all defaults filled in.
-        schedule: of the faults.
+        schedule: of the faults. At its end, the subject may add what the faults have decided.
     """
 
     kind: str
@@ -181,13 +183,13 @@ class Run:
         """Record all events of the run, and return the content of run.json. The last event says what ended the run."""
         try:
             async with self.subject.running(self) as started:
-                record = self._describe(started)
-                self.folder.write_json(files.RUN, record)
-                self.folder.write_json(files.SCHEDULE, record.schedule)
+                record = self._store_record(self._describe(started))
                 with self.stop.on_error():
                     await self._drive(started)
             with self.stop.on_error():
                 self._record_end()
+                if self.subject.schedule != record.schedule:
+                    record = self._store_record(replace(record, schedule=self.subject.schedule))
         finally:
             if "recorder" in vars(self):
                 with self.stop.on_error():
@@ -198,6 +200,11 @@ class Run:
         """Await `work`. Once the run is stopped, it gets little time."""
         with suppress(Interrupted):
             await unless(self.stop, work, last=True)
+
+    def _store_record(self, record: RunRecord) -> RunRecord:
+        self.folder.write_json(files.RUN, record)
+        self.folder.write_json(files.SCHEDULE, record.schedule)
+        return record
 
     def _describe(self, started: Started) -> RunRecord:
         versions = {"kingslayer": VERSION, "python": platform.python_version(), "kernel": platform.release()}

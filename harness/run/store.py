@@ -28,6 +28,7 @@ HISTORY: Final = "history.jsonl"
 RUN: Final = "run.json"
 VERDICT: Final = "verdict.json"
 SCHEDULE: Final = "schedule.json"
+SITES: Final = "sites.json"
 REPORT: Final = "report.html"
 NODES: Final = "nodes"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from importlib import import_module
 from pkgutil import iter_modules
 
@@ -29,6 +29,13 @@ def family(name: str) -> Family:
         raise UsageError(f"there is no nemesis {name!r}", f"choose from {', '.join(FAMILIES)}") from None
 
 
-def parts_for(names: Iterable[str]) -> frozenset[str]:
-    """Return the parts that nodes must have for these families."""
-    return frozenset(part for name in names for part in family(name).uses if part in PARTS)
+def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:
+    """Return the parts that nodes must have for these families, and those that they may use and a backend has.
+
+    Args:
+        names: of the families.
+        lacks: the parts that the backend lacks. By default only the necessary parts are returned.
+    """
+    families = [family(name) for name in names]
+    optional = {part for each in families for part in each.may_use if part not in lacks}
+    return frozenset(part for each in families for part in each.uses if part in PARTS) | optional

@@ -37,12 +37,16 @@ class Power:
     async def inject(self) -> dict[str, Any]:
         """Cut the power of all nodes at once."""
         await require_running(self._cluster.nodes, self._hit)
+        await self.cut()
+        return {"nodes": list(self._hit)}
+
+    async def cut(self) -> None:
+        """Cut the power, whether or not the servers run."""
 
         async def cut(name: str) -> None:
             self._cuts[name] = await self._cluster.nodes[name].disk.cut_power()
 
         await every(map(cut, self._hit), "power failure")
-        return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead, that flushed test data is still there, and that unflushed data is gone."""
@@ -57,9 +61,13 @@ class Power:
         return {"states": found, "data": msgspec.to_builtins(self._cuts)}
 
     async def heal(self) -> dict[str, Any]:
-        """Mend the disks, in case that a cut failed half-way, and start the servers."""
-        await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "heal of the disk")
+        """Mend the disks, and start the servers."""
+        await self.mend()
         return await restart_dead(self._cluster, self._hit)
+
+    async def mend(self) -> None:
+        """Mend the disks, in case that a cut failed half-way."""
+        await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "heal of the disk")
 
 
 FAMILY = Family(

@@ -77,6 +77,8 @@ class _FaultProgress:
             return Call(AWAIT, step.fault, value | msgspec.to_builtins(step.when) | {"within_s": within_s})
         if step.when:
             self._heal_s = now_s + step.when.lasts_s
+        if family(step.kind).waits:
+            value["within_s"] = step.when.lasts_s if step.when else round(step.stop_s - step.start_s, 3)
         self.state = "injecting"
         return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
 

@@ -312,6 +312,75 @@ class Files(Protocol):
         """
 
 
+# --- points in the server's work -------------------------------------------------------------------------------------
+
+
+class Site(msgspec.Struct, frozen=True):
+    """How often the server was seen at a site.
+
+    Attributes:
+        visits: since the node was wiped.
+        recent: since the last `watch`.
+        hits: how many of the visits were held.
+    """
+
+    visits: int
+    recent: int
+    hits: int
+
+
+class Hit(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A visit to a site that was held.
+
+    Attributes:
+        site: where.
+        nth: which visit to this site it was, since `arm`.
+        action: what was done. It is less than what was armed if the server has ended, or given up its call.
+        held_ms: how long the thread was held.
+        torn: how many bytes of a torn write were written, and how many it had.
+        done: whether the action is complete.
+    """
+
+    site: str
+    nth: int
+    action: str
+    held_ms: float = 0.0
+    torn: tuple[int, ...] = ()
+    done: bool = False
+
+
+class Points(Protocol):
+    """Places in the server's work, called sites, at which one of its threads can be held."""
+
+    async def watch(self, pattern: str) -> None:
+        """Forget the last hit. From now on, only sites in whose name this regular expression is found can be hit."""
+
+    async def sites(self) -> Mapping[str, Site]:
+        """Return the sites that the server was seen to visit, by name."""
+
+    async def arm(self, action: str, hold_ms: float, nth: int, site: str, but: Sequence[str]) -> None:
+        """Hold one visit, and then act. This replaces an earlier `arm`, and does nothing after a hit.
+
+        Args:
+            action: "delay" lets the thread go on, "fail" ends its call with EIO, and "tear" writes a part of its data
+                and kills the server. Any other action kills the server.
+            hold_ms: the time from the visit to the action.
+            nth: with a site, its nth visit is held. Otherwise the first visit to the nth different site.
+            site: the only one that is armed; empty for all.
+            but: sites that are not armed.
+        """
+
+    async def hit(self) -> Hit | None:
+        """Return the visit that was held since `watch`."""
+
+    async def disarm(self) -> None:
+        """Hold no later visit. An action that has begun is completed."""
+
+
+class FilePoints(Points, Protocol):
+    """Points in the system calls that change the files in the node's folder. These are counted all the time."""
+
+
 # --- all parts -------------------------------------------------------------------------------------------------------
 
 
@@ -327,6 +396,7 @@ class Parts(Protocol):
     disk: Disk
     flush_delay: FlushDelay
     files: Files
+    file_points: FilePoints
 
 
 PARTS: Final[Mapping[str, type]] = get_type_hints(Parts)

@@ -107,8 +107,8 @@ def test_the_agent_has_every_part_of_a_node(name: str) -> None:
     module = import_module(f"kingslayer.clusters.agent.{name}")
     part, protocol = getattr(module, PARTS[name].__name__), PARTS[name]
     assert issubclass(part, Part)
-    declared = {method for method in vars(protocol) if not method.startswith("_")}
-    assert {method.removeprefix("do_") for method in vars(part) if method.startswith("do_")} == declared
+    declared = {method for method in dir(protocol) if not method.startswith("_")}
+    assert {method.removeprefix("do_") for method in dir(part) if method.startswith("do_")} == declared
     for method in declared:
         arguments = inspect.signature(getattr(protocol, method)).parameters
         assert list(inspect.signature(getattr(part, f"do_{method}")).parameters) == list(arguments)

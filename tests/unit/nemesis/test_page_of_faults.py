@@ -19,7 +19,7 @@ PAGE = (ROOT / "docs/nemeses.md").read_text()
 def test_the_row_of_a_family_is_what_it_declares(family):
     """Effects, rights and needs are those of the code."""
     row = next(line for line in PAGE.splitlines() if line.startswith(f"| [{family.name}]"))
-    rights = {CAPABILITIES[part] for part in family.uses if part in CAPABILITIES}
+    rights = {CAPABILITIES[part] for part in (*family.uses, *family.may_use) if part in CAPABILITIES}
     needs = [
         family.nodes_min > 1 and f"{family.nodes_min} nodes",
         set(family.uses) & set(SimulatedBackend("").lacks) and "real nodes",

@@ -1,0 +1,149 @@
+"""Points in the system calls that change the server's files. A site is a call and a file: "fsync of data/*.wal"."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import functools
+import os
+import re
+import time
+from typing import TYPE_CHECKING
+
+from kingslayer.clusters.agent import torn_writes
+from kingslayer.clusters.agent.image_root import CHANGES
+from kingslayer.clusters.agent.points import Points
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.agent.machine import Machine
+    from kingslayer.clusters.agent.seccomp import Call
+
+BY_DESCRIPTOR = {
+    **dict.fromkeys(torn_writes.WRITES, "write"),
+    **{name: name for name in ("fsync", "fdatasync", "sync_file_range", "fallocate")},
+    "ftruncate": "truncate",
+}
+BY_PATH = {"rename": "rename", "truncate": "truncate", "unlink": "unlink", "rmdir": "unlink"}
+BY_FOLDER_AND_PATH = {"renameat": "rename", "renameat2": "rename", "unlinkat": "unlink"}
+CALLS = {**BY_DESCRIPTOR, **BY_PATH, **BY_FOLDER_AND_PATH, "msync": "msync"}
+"""The names of calls in sites. Calls that do the same have one name."""
+CURRENT_FOLDER = -100 & 0xFFFFFFFF
+PATH_BYTES_MAX = 4096
+SITES_MAX = 1000
+NUMBERED = re.compile(r"[A-Za-z]*\d[A-Za-z\d]*(?:[-_.][A-Za-z]*\d[A-Za-z\d]*)*")
+"""Words with digits. They count files or make them unique, and are written as *."""
+AGAIN_S = 0.5
+"""How long a thread whose held call was interrupted may take to make it again."""
+
+
+class FilePoints(Points):
+    """See kingslayer.parts.Points. Every child of the agent that is started after this part is covered.
+
+    Raises:
+        Refused: this kernel cannot do it.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        machine.seccomp.watch(CALLS, self._take)
+        self.folder = os.path.realpath(machine.folder) + "/"
+        self.call: Call  # the one that is looked at
+        self.held: Call
+        self.torn: torn_writes.Write | None = None
+
+    def _take(self, call: Call) -> bool:
+        """Count a call on a data file, and return whether it is held."""
+        try:
+            path = path_of(call)
+        except OSError:  # the call will fail by itself, or its thread has ended
+            return False
+        site = site_of(CALLS[call.name], path, self.folder) if path[0] == "/" else ""
+        if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):
+            return False
+        if call.thread != self.thread:
+            self.call = call
+            self.visit(site, call.thread)
+        if call.thread != self.thread or self.hit is None or site != self.hit["site"]:
+            return False
+        self.held = call  # for the first time, or again after a signal
+        return True
+
+    def fits(self, action: str) -> bool:
+        """Only a write that reaches into a second sector can be torn."""
+        if action != "tear":
+            return True
+        with contextlib.suppress(OSError):
+            if self.call.name in torn_writes.WRITES:
+                with contextlib.closing(torn_writes.Write(self.call)) as write:
+                    return write.kept_bytes() > 0
+        return False
+
+    def release(self, action: str) -> bool:
+        assert self.hit is not None
+        if self.held.answer(errno.EIO if action == "fail" else 0) or action == "delay":
+            return True
+        if time.monotonic() < self.due_s + AGAIN_S:
+            return False
+        self.hit["action"] = "delay"  # the server has given up the call, or has ended
+        return True
+
+    def before_kill(self, action: str) -> None:
+        with contextlib.suppress(OSError):  # the server has ended by itself
+            self.torn = torn_writes.Write(self.held) if action == "tear" else None
+
+    def after_kill(self, action: str) -> None:
+        assert self.hit is not None
+        if self.torn is not None:
+            with contextlib.suppress(OSError), contextlib.closing(self.torn):
+                self.hit["torn"] = (self.torn.tear(), len(self.torn.data))
+            self.torn = None
+        if action == "tear" and not self.hit.get("torn", (0,))[0]:
+            self.hit["action"] = "kill"
+
+    def heal(self) -> None:
+        if self.torn is not None:
+            self.torn.close()
+            self.torn = None
+        super().heal()
+
+
+def path_of(call: Call) -> str:
+    """Return the file of a call. Sockets and pipes have names that do not begin with a slash.
+
+    Raises:
+        OSError: there is no such file, or the thread has ended.
+    """
+    process, first = f"/proc/{call.thread}", call.arguments[0]
+    if call.name in BY_DESCRIPTOR:
+        return os.readlink(f"{process}/fd/{first}")
+    if call.name == "msync":
+        return mapped_at(process, first)
+    folder, place = (CURRENT_FOLDER, first) if call.name in BY_PATH else (first & 0xFFFFFFFF, call.arguments[1])
+    with open(f"{process}/mem", "rb", buffering=0) as memory:
+        path = os.fsdecode(os.pread(memory.fileno(), PATH_BYTES_MAX, place & ~(1 << 63)).partition(b"\0")[0])
+    start = "root" if path.startswith("/") else "cwd" if folder == CURRENT_FOLDER else f"fd/{folder}"
+    descriptor = os.open(f"{process}/{start}/{path}", os.O_PATH | os.O_NOFOLLOW)
+    try:
+        return os.readlink(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
+
+
+def mapped_at(process: str, place: int) -> str:
+    """Return the file that a process has mapped at an address. Raises OSError if there is none."""
+    with open(f"{process}/maps", errors="replace") as maps:
+        for span, *rest in (line.rstrip("\n").split(None, 5) for line in maps):
+            start, end = (int(each, 16) for each in span.split("-"))
+            if start <= place < end:
+                return rest[-1]
+    raise FileNotFoundError
+
+
+@functools.lru_cache(SITES_MAX)
+def site_of(call: str, path: str, folder: str) -> str:
+    """Return the site of a call on a file; empty if that is no data file in the node's folder, which ends with "/"."""
+    _, inside, name = f"{path.removesuffix(' (deleted)')}/".rpartition(folder)
+    name = name.removeprefix(f"{CHANGES}/merged/")
+    if not inside or (name.startswith(".kingslayer-") and not name.startswith(CHANGES)):
+        return ""
+    return f"{call} of {NUMBERED.sub('*', name.encode(errors='replace').decode()).rstrip('/') or '.'}"

@@ -1,0 +1,134 @@
+"""What points in system calls and in functions have in common: sites are counted, and one visit is held and acted on.
+
+The harness decides which sites are armed (nemesis/points.py). The agent only counts, holds and acts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import time
+from collections import Counter
+from typing import Any
+
+from kingslayer.clusters.agent.machine import Machine, Part
+
+LOOK_S = 0.002
+
+
+class Trap:
+    """Which visit is to be held, and what happens then. kingslayer.parts.Points.arm describes the arguments."""
+
+    def __init__(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
+        self.action, self.hold_ms, self.nth = action, hold_ms, nth
+        self.site, self.but = site, set(but)
+        self.visits: Counter[str] = Counter()
+
+    def is_set_at(self, site: str) -> bool:
+        return site == self.site if self.site else site not in self.but
+
+    def springs(self, site: str) -> bool:
+        """Count a visit to a site at which the trap is set, and return whether it is the one."""
+        self.visits[site] += 1
+        return (self.visits[site] if self.site else len(self.visits)) >= self.nth
+
+
+class Points(Part):
+    """See kingslayer.parts.Points. A subclass calls `visit` for each visit to a site, and holds it if told so."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self.visits: Counter[str] = Counter()
+        self.recent: Counter[str] = Counter()
+        self.hits: Counter[str] = Counter()
+        self.pattern = re.compile("")
+        self.trap: Trap | None = None
+        self.hit: dict[str, Any] | None = None
+        self.thread, self.since_s, self.due_s = 0, 0.0, 0.0  # of the visit that is held; the thread is 0 if none is
+        self.dying: set[int] = set()
+
+    def do_watch(self, pattern: str) -> None:
+        self.pattern, self.hit = re.compile(pattern), None
+        self.recent.clear()
+
+    def do_sites(self) -> dict[str, dict[str, int]]:
+        return {
+            site: {"visits": count, "recent": self.recent[site], "hits": self.hits[site]}
+            for site, count in self.visits.items()
+        }
+
+    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
+        if self.hit is None:
+            self.trap = Trap(action, hold_ms, nth, site, but)
+
+    def do_hit(self) -> dict[str, Any] | None:
+        return self.hit
+
+    def do_disarm(self) -> None:
+        self.trap = None
+
+    def visit(self, site: str, thread: int) -> None:
+        """Count a visit to a site. If it is to be held, `self.thread` is its thread afterwards."""
+        self.visits[site] += 1
+        self.recent[site] += 1
+        trap = self.trap
+        if trap is None or not trap.is_set_at(site) or not self.pattern.search(site) or not self.fits(trap.action):
+            return
+        if trap.springs(site):
+            self.hits[site] += 1
+            self.trap, self.hit = None, {"site": site, "nth": trap.visits[site], "action": trap.action}
+            self.thread, self.since_s = thread, time.monotonic()
+            self.due_s = self.since_s + trap.hold_ms / 1000
+
+    def fits(self, action: str) -> bool:
+        """Return whether an action is possible on the present visit."""
+        return True
+
+    def release(self, action: str) -> bool:
+        """End the hold by the action "delay" or "fail". Return False if that has to be tried again."""
+        raise NotImplementedError
+
+    def before_kill(self, action: str) -> None:
+        """Take what an action needs from the server while it lives."""
+
+    def after_kill(self, action: str) -> None:
+        """Finish an action when the server is gone."""
+
+    def tick(self) -> float | None:
+        """End the hold when it is due, and see the action through."""
+        if not self.thread or self.hit is None:
+            return None
+        now, action = time.monotonic(), self.hit["action"]
+        if now < self.due_s:
+            return self.due_s - now
+        self.hit.setdefault("held_ms", round((now - self.since_s) * 1000, 1))
+        if action in ("delay", "fail"):
+            if not self.release(action):
+                return LOOK_S
+        elif not self.dying:
+            self.before_kill(action)
+            self._kill()
+            return LOOK_S
+        elif any(os.path.exists(f"/proc/{pid}") for pid in self.dying):
+            return LOOK_S
+        else:
+            self.after_kill(action)
+        self.thread, self.dying, self.hit["done"] = 0, set(), True
+        return None
+
+    def _kill(self) -> None:
+        self.machine.sent.add(signal.SIGKILL)
+        self.dying = {self.thread, *self.machine.family()}
+        for pid in self.dying:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+
+    def heal(self) -> None:
+        self.trap, self.hit, self.thread, self.dying = None, None, 0, set()
+        for counts in (self.visits, self.recent, self.hits):
+            counts.clear()
+
+    def condition(self) -> dict[str, list[str]]:
+        return {type(self).__name__: ["a point is armed"] if self.trap or self.thread else []}

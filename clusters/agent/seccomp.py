@@ -1,0 +1,216 @@
+"""Lets parts of the agent hold or fail system calls of the server, by seccomp's user notification.
+
+A filter makes the kernel ask the agent about some calls, and the calling thread waits for the answer. So it works for
+static programs, too. A process can have only one such filter, and it is set before the server starts: all parts share
+it. A signal interrupts the wait. The thread then makes its call again, under a new id.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import platform
+import select
+import selectors
+import signal
+import socket
+import struct
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from kingslayer.clusters.agent.processes import LIBC, Refused
+from kingslayer.clusters.agent.rights import spawn
+
+if TYPE_CHECKING:
+    import subprocess
+    from collections.abc import Callable, Iterable, Iterator, Mapping
+
+MACHINES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
+"""By machine: its column in NUMBERS, and the kernel's name for it."""
+NUMBERS: dict[str, tuple[int, ...]] = {
+    "write": (1, 64), "writev": (20, 66), "pwrite": (18, 68), "pwritev": (296, 70), "pwritev2": (328, 287),
+    "fsync": (74, 82), "fdatasync": (75, 83), "sync_file_range": (277, 84), "msync": (26, 227), "sync": (162, 81),
+    "syncfs": (306, 267), "truncate": (76, 45), "ftruncate": (77, 46), "fallocate": (285, 47), "renameat": (264, 38),
+    "renameat2": (316, 276), "unlinkat": (263, 35), "rename": (82,), "unlink": (87,), "rmdir": (84,),
+    "seccomp": (317, 277),
+}  # fmt: skip
+LINUX_MIN = (5, 5)  # before it, the agent cannot let a call go on
+SET_MODE_FILTER, GET_NOTIF_SIZES, NEW_LISTENER = 1, 3, 8
+LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, RETURN = 0x20, 0x15, 0x25, 0x06
+NUMBER_AT, ARCHITECTURE_AT, FIRST_ARGUMENT_AT = 0, 4, 16  # in struct seccomp_data
+ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
+CALL = struct.Struct("QI4xi12x6Q")  # struct seccomp_notif: the call's id, the thread, its number, its arguments
+ANSWER, GO_ON = struct.Struct("QqiI"), 1  # struct seccomp_notif_resp: the call's id, result, error, flags
+RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
+ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
+STDERR = 2
+LOOK_S = 0.1
+
+
+class Call(NamedTuple):
+    """A system call whose thread waits for the agent."""
+
+    listener: Listener
+    id: int
+    thread: int
+    name: str
+    arguments: list[int]
+
+    def answer(self, error: int = 0) -> bool:
+        """Let the kernel carry it out, or end it with an errno. Return False if its thread does not wait any more."""
+        if self.listener.descriptor < 0:
+            return False
+        try:
+            fcntl.ioctl(self.listener.descriptor, SEND, ANSWER.pack(self.id, 0, -error, 0 if error else GO_ON))
+        except FileNotFoundError:
+            return False
+        return True
+
+
+class Seccomp:
+    """The filter of every child that `spawn` starts, and who is asked about its calls.
+
+    Args:
+        selector: the agent's.
+
+    Raises:
+        Refused: this kernel cannot do it.
+    """
+
+    def __init__(self, selector: selectors.BaseSelector) -> None:
+        if not is_possible():
+            raise Refused("this kernel cannot hold system calls, which takes seccomp's user notification (Linux 5.5)")
+        self.selector = selector
+        self.names: dict[int, str] = {}
+        self.takers: dict[str, list[Callable[[Call], bool]]] = {}
+
+    def watch(self, names: Iterable[str], take: Callable[[Call], bool]) -> None:
+        """Ask `take` about these calls of later children. If it returns True, it answers the call itself."""
+        for name in names:
+            if (number := number_of(name)) is not None:
+                self.names[number] = name
+                self.takers.setdefault(name, []).append(take)
+
+    def spawn(self, argv: list[str], folder: str, **options: Any) -> subprocess.Popen[bytes]:
+        """Start a child as `rights.spawn` does, and listen to its calls."""
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        listeners: list[Listener] = []
+
+        def listen() -> None:
+            with contextlib.suppress(BlockingIOError):
+                listeners.extend(Listener(each, self.names) for each in socket.recv_fds(ours, 1, 1)[1])
+                self.selector.register(listeners[0].descriptor, selectors.EVENT_READ, lambda: self._take(listeners[0]))
+
+        def serve() -> None:
+            listen()
+            if listeners and listeners[0].descriptor >= 0:
+                self._take(listeners[0])
+
+        with ours, theirs:
+            # If the program cannot be started, the child says so by a write, for which it needs our answer.
+            with meanwhile(serve) if "write" in self.takers else contextlib.nullcontext():
+                process = spawn(argv, folder, last=lambda: install_filter(self.names, theirs), **options)
+            listen()
+        return process
+
+    def _take(self, listener: Listener) -> None:
+        """Handle one call, or the end of all processes that this listener covers."""
+        for _, event in listener.poll.poll(0):
+            if event & select.POLLHUP:
+                self.selector.unregister(listener.descriptor)
+                listener.close()
+            elif call := listener.receive():
+                for take in self.takers[call.name]:
+                    if take(call):
+                        return
+                call.answer()
+
+
+class Listener:
+    """The descriptor by which the kernel asks about the calls of one child and its descendants."""
+
+    def __init__(self, descriptor: int, names: Mapping[int, str]) -> None:
+        self.descriptor, self.names = descriptor, names
+        self.poll = select.poll()
+        self.poll.register(descriptor, select.POLLIN)
+        with contextlib.suppress(OSError):  # it only makes the round trip cheaper
+            fcntl.ioctl(descriptor, SET_FLAGS, ON_ONE_PROCESSOR)
+
+    def receive(self) -> Call | None:
+        """Return the next call; None if it was interrupted."""
+        buffer = bytearray(CALL.size)
+        try:
+            fcntl.ioctl(self.descriptor, RECEIVE, buffer, True)
+        except (FileNotFoundError, InterruptedError):
+            return None
+        identity, thread, number, *arguments = CALL.unpack(buffer)
+        return Call(self, identity, thread, self.names[number], arguments)
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+        self.descriptor = -1
+
+
+@contextlib.contextmanager
+def meanwhile(function: Callable[[], None]) -> Iterator[None]:
+    """Call a function each LOOK_S while the `with` block waits in a system call."""
+
+    def ring(*_: object) -> None:
+        function()
+        signal.setitimer(signal.ITIMER_REAL, LOOK_S)
+
+    before = signal.signal(signal.SIGALRM, ring)
+    signal.setitimer(signal.ITIMER_REAL, LOOK_S)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGALRM, signal.SIG_IGN)
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+
+
+def is_possible() -> bool:
+    """Return whether this kernel can ask the agent about system calls, and let them go on."""
+    release = tuple(int(each) for each in platform.release().split(".")[:2] if each.isdigit())
+    if platform.machine() not in MACHINES or release < LINUX_MIN:
+        return False
+    sizes = ctypes.create_string_buffer(6)
+    return not seccomp(GET_NOTIF_SIZES, 0, sizes) and sizes.raw == struct.pack("HHH", CALL.size, ANSWER.size, 64)
+
+
+def number_of(name: str) -> int | None:
+    """Return the number of a system call; None if this machine has no such call."""
+    column, _ = MACHINES[platform.machine()]
+    return NUMBERS[name][column] if column < len(NUMBERS[name]) else None
+
+
+def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
+    """In a child: filter these calls of this process and its descendants, and send the listener to the agent."""
+    count = len(names)
+    program = [  # a jump says how many lines it skips: if its condition holds, and if not
+        (LOAD, 0, 0, ARCHITECTURE_AT),
+        (JUMP_IF_EQUAL, 0, count + 1, MACHINES[platform.machine()][1]),
+        (LOAD, 0, 0, NUMBER_AT),
+        *(
+            (JUMP_IF_EQUAL, count - at + (0 if name in ("write", "writev") else 2), 0, number)
+            for at, (number, name) in enumerate(names.items())
+        ),
+        (RETURN, 0, 0, ALLOW),
+        (LOAD, 0, 0, FIRST_ARGUMENT_AT),
+        (JUMP_IF_MORE, 0, 1, STDERR),  # what the server prints is no data
+        (RETURN, 0, 0, NOTIFY),
+        (RETURN, 0, 0, ALLOW),
+    ]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *line) for line in program))
+    filters = ctypes.create_string_buffer(struct.pack("HxxxxxxQ", len(program), ctypes.addressof(code)))
+    descriptor = seccomp(SET_MODE_FILTER, NEW_LISTENER, filters)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), "seccomp")
+    socket.send_fds(to, [b"f"], [descriptor])
+
+
+def seccomp(operation: int, flags: int, argument: Any) -> int:
+    """Call seccomp(2)."""
+    return int(LIBC.syscall(number_of("seccomp"), operation, flags, argument))

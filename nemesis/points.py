@@ -1,0 +1,210 @@
+"""Faults at a point: a thread of a server is held at one place of its work, and then the fault strikes.
+
+A *site* is such a place: a system call on a file, or a function. A *point* is one visit to a site. The seed cannot plan
+sites, because only the running server shows them. So a fault looks briefly which sites are in steady use, and then
+waits in stages: for a rare site, for the steady site that was hit least often, and for any site. The stored schedule
+gets the site that was hit, so a replay waits for that one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import signal
+import zlib
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kingslayer.errors import Definite
+from kingslayer.nemesis.measure import (
+    LOGS,
+    PAUSE_S,
+    every,
+    require_running,
+    restart_dead,
+    signal_servers,
+    until,
+    wait_states,
+)
+from kingslayer.nemesis.targets import TargetParams
+from kingslayer.parts import Hit, Points, Site
+from kingslayer.protocols import Cluster, Node
+
+WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
+HOLD_MS_MAX: Final = 5000
+LOOK_S: Final = 0.3
+"""Sites that are visited in this time are in steady use."""
+OTHERS_S: Final = 0.25
+"""When one node is hit, the others have so long to reach their point."""
+DONE_LOOKS: Final = 750
+"""A hold and the death of a busy server may take 15 s."""
+DEADLY: Final = ("kill", "power", "tear")
+
+
+class PointParams(TargetParams, frozen=True, kw_only=True):
+    """What the parameters of all faults at points have.
+
+    Attributes:
+        hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
+        site: where it is held. Without one, the fault chooses; the rare ones first.
+        pattern: a regular expression that is found in the name of each site that the fault may choose.
+        within_s: how long the fault waits for its point. By default from the start of its step to the stop.
+    """
+
+    hold_ms: float = 50.0
+    site: str = ""
+    pattern: str = ""
+    within_s: float = 3.0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not 0 <= self.hold_ms <= HOLD_MS_MAX or not self.within_s > 0:
+            raise ValueError(f"hold_ms is 0 to {HOLD_MS_MAX}, and within_s is more than 0")
+        try:
+            re.compile(self.pattern)
+        except (re.error, RecursionError, OverflowError) as error:
+            raise ValueError(f"pattern {self.pattern!r} is no regular expression: {error}") from None
+
+
+class Stage(NamedTuple):
+    """What is armed until a share of the wait is over. See parts.Points.arm."""
+
+    until: float
+    nth: int = 1
+    site: str = ""
+    but: tuple[str, ...] = ()
+
+
+def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
+    """Return the sites of several nodes as one table, the rarest first."""
+    total: dict[str, Site] = {}
+    for sites in found:
+        for name, site in sites.items():
+            old = total.get(name, Site(0, 0, 0))
+            total[name] = Site(old.visits + site.visits, old.recent + site.recent, old.hits + site.hits)
+    return dict(sorted(total.items(), key=lambda item: (item[1].visits, item[0])))
+
+
+def stages(sites: Mapping[str, Site], nth: int, salt: str) -> list[Stage]:
+    """Return what a fault waits for, one after the other.
+
+    Args:
+        sites: those that it may hit, as far as they are known. Sites that nobody has seen yet are rare.
+        nth: which visit to a steady site is held. At a rare site it is the first.
+        salt: decides between sites that are equally rare.
+    """
+    steady = [name for name, site in sites.items() if site.recent]
+    steady.sort(key=lambda name: (sites[name].hits, sites[name].visits, zlib.crc32(f"{name}{salt}".encode())))
+    least = sites[steady[0]].hits if steady else 0
+    rare = Stage(0.4, but=tuple(name for name, site in sites.items() if site.recent or site.hits > least))
+    chosen = [Stage(0.8, min(nth, sites[name].recent), name) for name in steady[:1]]
+    return [rare, *chosen, Stage(1.0)]
+
+
+class AtPoint:
+    """A fault that strikes each of its nodes that reaches a point. Every server must run before.
+
+    Args:
+        cluster: what it acts on.
+        params: of the fault.
+        part: returns the points of a node.
+        action: see parts.Points.arm.
+        nth: see `stages`. With a site in `params`, it holds for that site.
+
+    Attributes:
+        hits: what happened, by node.
+    """
+
+    def __init__(
+        self, cluster: Cluster, params: PointParams, part: Callable[[Node], Points], action: str, nth: int = 1
+    ) -> None:
+        self._cluster, self._params, self._action, self._nth = cluster, params, action, nth
+        self._others = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
+        self._points = {name: part(cluster.nodes[name]) for name in params.nodes}
+        self.hits: dict[str, Hit] = {}
+
+    async def inject(self) -> dict[str, Any]:
+        """Wait for the point, and until the action is done.
+
+        Raises:
+            Definite: no server reached a point, so there is no fault.
+        """
+        await require_running(self._cluster.nodes, self._params.nodes)
+        await self._wait(await self._look())
+        if not self.hits:
+            params = self._params
+            what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
+            raise Definite(f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s")
+        return self._decided()
+
+    async def verify(self) -> dict[str, Any]:
+        """Check that the servers are dead that should be. The agents have measured the holds."""
+        killed = [name for name, hit in self.hits.items() if hit.action in DEADLY]
+        found = await wait_states(self._cluster.nodes, killed, {"dead"}, "not dead after the point")
+        held = {name: f"held for {hit.held_ms:g} ms" for name, hit in self.hits.items()}
+        return {"states": {name: f"{text}, then dead" if name in found else text for name, text in held.items()}}
+
+    async def heal(self) -> dict[str, Any]:
+        """Start the dead servers. One whose call failed may have given up without dying, so it is killed first."""
+        await self._disarm()
+        await self._kill([name for name, hit in self.hits.items() if hit.action == "fail"])
+        return await restart_dead(self._cluster, self._params.nodes)
+
+    def _may_hit(self, site: str) -> bool:
+        return bool(re.search(self._params.pattern, site))
+
+    async def _look(self) -> list[Stage]:
+        """Begin to watch the servers, and return what to wait for."""
+        params = self._params
+        await every((points.watch(params.pattern) for points in self._points.values()), "watch for points")
+        if params.site:
+            return [Stage(1.0, self._nth, params.site)]
+        await asyncio.sleep(min(LOOK_S, params.within_s / 4))
+        watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
+        others = await asyncio.gather(*(points.sites() for points in self._others))
+        earlier = ({name: Site(site.visits, 0, site.hits) for name, site in each.items()} for each in others)
+        sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
+        return stages(sites, self._nth, f"{params.hold_ms}")
+
+    async def _wait(self, planned: Iterable[Stage]) -> None:
+        """Arm one stage after the other until a node is hit, and then disarm."""
+        loop, params = asyncio.get_running_loop(), self._params
+        start_s = loop.time()
+        for until_share, nth, site, but in planned:
+            arms = (points.arm(self._action, params.hold_ms, nth, site, but) for points in self._points.values())
+            await every(arms, "arming of points")
+            await self._begin()
+            while not await self._gather() and loop.time() < start_s + until_share * params.within_s:
+                await asyncio.sleep(PAUSE_S)
+            if self.hits:
+                break
+        end_s = loop.time() + OTHERS_S
+        while 0 < len(await self._gather()) < len(self._points) and loop.time() < end_s:
+            await asyncio.sleep(PAUSE_S)
+        await self._disarm()
+
+    async def _begin(self) -> None:
+        """Begin the work in which the point is to be; called whenever a stage is armed."""
+
+    async def _gather(self) -> dict[str, Hit]:
+        found = await asyncio.gather(*(points.hit() for points in self._points.values()))
+        self.hits |= {name: hit for name, hit in zip(self._points, found, strict=True) if hit}
+        return self.hits
+
+    async def _disarm(self) -> None:
+        await every((points.disarm() for points in self._points.values()), "disarming of points")
+
+        async def look() -> list[str]:
+            return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if not hit.done]
+
+        await until(look, "the action at a point did not end", LOGS, looks_max=DONE_LOOKS)
+
+    async def _kill(self, names: list[str]) -> None:
+        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
+
+    def _decided(self) -> dict[str, Any]:
+        first = next(iter(self.hits.values()))
+        return {"nodes": list(self.hits), "site": first.site, "nth": first.nth, "hits": msgspec.to_builtins(self.hits)}

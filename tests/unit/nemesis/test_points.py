@@ -1,0 +1,78 @@
+"""Faults at points: the names of sites, the order in which they are hit, and the words of the report."""
+
+from __future__ import annotations
+
+import selectors
+
+import pytest
+
+from kingslayer.clusters.agent import seccomp
+from kingslayer.clusters.agent.file_points import site_of
+from kingslayer.clusters.agent.processes import Refused
+from kingslayer.errors import UsageError
+from kingslayer.history import FaultWindow
+from kingslayer.nemesis import family, parts_for
+from kingslayer.nemesis.points import Stage, stages
+from kingslayer.parts import Site
+from kingslayer.reports.faults import fault_text
+
+
+@pytest.mark.parametrize(
+    ("path", "file"),
+    [
+        ("/node/wal/0000000000000001-00000000000a0000.wal", "wal/*.wal"),
+        ("/node/snap/db.tmp.8817 (deleted)", "snap/db.tmp.*"),
+        ("/node", "."),
+        ("/node/.kingslayer-image/merged/data/dump.rdb", "data/dump.rdb"),
+        ("/node/.kingslayer-test", ""),
+        ("/node.logs/server.log", ""),
+    ],
+)
+def test_a_site_is_the_same_for_all_files_of_a_kind(path, file):
+    """Numbers do not tell sites apart, and only the server's files in its folder are sites."""
+    assert site_of("fsync", path, "/node/") == (file and f"fsync of {file}")
+
+
+def test_rare_sites_come_first_and_steady_ones_in_turn():
+    """A fault waits for a rare site that has not had its turn, then for the least hit and rarest steady one."""
+    sites = {
+        "rare": Site(2, 0, 0),
+        "rare, and hit": Site(2, 0, 1),
+        "often": Site(900, 90, 0),
+        "seldom": Site(30, 3, 0),
+        "seldom, and hit": Site(20, 2, 1),
+    }
+    rare, steady, last = stages(sites, 8, "")
+    assert sites.keys() - set(rare.but) == {"rare"}
+    assert (steady.site, steady.nth, last) == ("seldom", 3, Stage(1.0))
+
+
+def test_disks_are_used_where_the_backend_has_them():
+    """Without loop devices there are still crash points."""
+    assert parts_for(["crash-point"], lacks=()) == {"file_points", "disk"}
+    assert parts_for(["crash-point"], lacks={"disk"}) == {"file_points"}
+
+
+@pytest.mark.parametrize("wrong", [{"pattern": "("}, {"nth": 0}, {"hold_ms": 9000}, {"action": "melt"}])
+def test_wrong_parameters_are_refused(wrong):
+    """The message names the parameter."""
+    with pytest.raises(UsageError, match=next(iter(wrong))):
+        family("crash-point").check({"target": "one", "nodes": ["n1"], "action": "kill"} | wrong, ["n1"])
+
+
+def test_a_kernel_without_user_notification_is_refused(monkeypatch):
+    """The node says so when it is set up."""
+    monkeypatch.setattr(seccomp, "seccomp", lambda *_: -1)
+    with pytest.raises(Refused, match="seccomp's user notification"):
+        seccomp.Seccomp(selectors.PollSelector())
+
+
+def test_the_report_says_what_happened_where():
+    """Nodes that were hit alike share a sentence."""
+    flush = {"site": "fdatasync of member/wal", "nth": 14, "action": "kill"}
+    torn = {"site": "write of db", "nth": 1, "action": "tear", "torn": [512, 900]}
+    params = {"nth": 14, "during": "start", "hits": {"n1": flush, "n2": flush, "n3": torn}}
+    assert fault_text(FaultWindow(0, "crash-point", params, 0)) == (
+        "crash-point killed n1 n2 in fdatasync of member/wal, call 14; "
+        "killed n3 in write of db, call 1, after 512 of 900 bytes, during start"
+    )
