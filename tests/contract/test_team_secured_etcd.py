@@ -9,15 +9,20 @@ import json
 import ssl
 import urllib.request
 from base64 import b64encode
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from kingslayer.clusters.systems.etcd.access import Access
+from kingslayer.clusters.systems.etcd.election import EtcdElectionService
 from kingslayer.clusters.systems.etcd.install import install
 from kingslayer.clusters.systems.etcd.system import Etcd
+from kingslayer.clusters.systems.etcd.watch import EtcdWatch
 from kingslayer.clusters.systems.etcd.wire.kv import after
 from kingslayer.errors import UsageError
 from kingslayer.team import UnreachableError, calls, connect, store
@@ -137,3 +142,23 @@ def test_wrong_credentials_get_one_line(address, wrong, kind, message, monkeypat
         asyncio.run(main())
     assert "hidden" not in str(error.value)
     assert "\n" not in error.value.message
+
+
+def test_streams_send_the_token(address):
+    """The harness's watch of keys and its watch of an election work on an etcd that asks for a password."""
+    place = urlsplit(address())
+    files = {name: Path(path).read_bytes() for name, path in parse_qsl(place.query)}
+    access, node = Access(True, **files, user="root", password="p@ss"), f"{place.hostname}:{place.port}"
+
+    async def main():
+        keys, election = EtcdWatch(node).secured(access), EtcdElectionService(node).secured(access)
+        async with AsyncExitStack() as stack, asyncio.timeout(30):
+            for client in (keys, election):
+                stack.push_async_callback(client.close)
+                await client.open()
+            revision = await keys.put("watched", 1)
+            assert (await anext(keys.watch("watched", revision))).value == 1
+            won = await election.campaign("x", "ann", 30)
+            assert (await anext(election.watch("x"))).leadership == won
+
+    asyncio.run(main())

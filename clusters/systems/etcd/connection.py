@@ -129,12 +129,12 @@ class Connection:
         try:
             return await call(request, metadata=await self.metadata())
         except grpc.aio.AioRpcError as error:
-            self._forget_stale_token(error)
+            self.forget_stale_token(error.details())
             raise
 
-    def _forget_stale_token(self, error: grpc.aio.AioRpcError) -> None:
-        """Let the next call log in again. The call that failed is not sent again."""
-        if any(words in (error.details() or "") for words in _STALE_TOKEN):
+    def forget_stale_token(self, reason: str | None) -> None:
+        """Let the next call log in again if this is why a call failed. That call is not sent again."""
+        if any(words in (reason or "") for words in _STALE_TOKEN):
             self._access.token = ""
 
     async def look(self, path: str, request: bytes) -> bytes:
@@ -171,7 +171,7 @@ class Connection:
         try:
             reply = await call.read()
         except grpc.aio.AioRpcError as error:
-            self._forget_stale_token(error)
+            self.forget_stale_token(error.details())
             raise outcome(error) from None
         finally:
             call.cancel()

@@ -101,7 +101,8 @@ class EtcdElectionService(EtcdElection):
 
         It reports no resignations, and no leader that was gone before the service looked.
         """
-        call = self.channel.unary_stream(wire.OBSERVE)(wire.leader_request(_name(election)))
+        metadata = await self.metadata()
+        call = self.channel.unary_stream(wire.OBSERVE)(wire.leader_request(_name(election)), metadata=metadata)
         before: Leadership | None = None
         try:
             async for reply in call:
@@ -109,6 +110,7 @@ class EtcdElectionService(EtcdElection):
                 yield ElectionEvent("elected" if before is None else "changed", now)
                 before = now
         except grpc.aio.AioRpcError as error:
+            self.forget_stale_token(error.details())
             raise Definite(describe(error)) from None
         finally:
             call.cancel()

@@ -45,9 +45,14 @@ class EtcdWatch(Connection):
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch on a new stream."""
         self._drop_stream()
-        watching = self._watching = _Watching(self.channel.stream_stream(wire.WATCH)(), prefix, start)
-        async for change in watching.changes():
-            yield change
+        metadata = await self.metadata()
+        watching = self._watching = _Watching(self.channel.stream_stream(wire.WATCH)(metadata=metadata), prefix, start)
+        try:
+            async for change in watching.changes():
+                yield change
+        except Definite as error:
+            self.forget_stale_token(str(error))
+            raise
 
     async def cancel(self) -> Sequence[Change]:
         """Cancel the last watch."""
