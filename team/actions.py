@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import signal
+import time
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
@@ -39,6 +40,12 @@ FAILURE_PAUSE_S: Final = 2.0
 RESPAWN_PAUSE_S: Final = 3.0
 """After a leader's command failed for the first time, so that another candidate can lead. Each time it is doubled."""
 RESPAWN_PAUSE_MAX_S: Final = 60.0
+RESPAWNS_MAX: Final = 20
+"""After so many failures in a row, which take a quarter of an hour, a leader's command is not started again."""
+SETTLED_S: Final = 600.0
+"""A command that ran so long before it failed begins a new row."""
+PAUSING_LEASE_MIN_S: Final = 1.0
+"""Under a shorter lease, a command that pauses whenever the lease may have ended would hardly ever run."""
 DECIDED_S: Final = 10.0
 """How long a command waits for the outcome of an election."""
 NOT_NOW: Final = os.EX_TEMPFAIL
@@ -124,7 +131,9 @@ async def _do(task: ClaimedTask, command: Sequence[str]) -> bool | None:
         "KINGSLAYER_TASK_TYPE": task.type,
         "KINGSLAYER_TASK_AFTER": " ".join(task.after),
     }
-    running = asyncio.create_task(commands.run([_word(word, text) for word in command], variables, output=PIPE))
+    words = [_word(word, text) for word in command]
+    until_s = (lambda: task.until_s) if task.lease_s >= PAUSING_LEASE_MIN_S else (lambda: inf)
+    running = asyncio.create_task(commands.run(words, variables, output=PIPE, until_s=until_s, pauses=True))
     losing = asyncio.create_task(task.lost.wait())
     try:
         await asyncio.wait([running, losing], return_when=asyncio.FIRST_COMPLETED)
@@ -162,22 +171,26 @@ async def lead(
     Raises:
         LeaseLostError: another agent was elected while this one stood still or was cut off.
     """
-    copying, pause_s = asyncio.create_task(_copy_state(team, name)), RESPAWN_PAUSE_S
+    copying, failures = asyncio.create_task(_copy_state(team, name)), 0
     try:
         while True:
             try:
                 async with team.lead(name, lease_s, can, load_max) as leadership:
                     _tell(f"{team.me} leads {name} at epoch {leadership.epoch}")
+                    began_s = time.monotonic()
                     code = await _run_leader(name, command, leadership)
                     if leadership.key.has_time() and not (code and respawn):
                         return code
                     failed = leadership.key.has_time()
                     if failed:
+                        failures = 1 + failures * (time.monotonic() - began_s < SETTLED_S)
                         await leadership.tell(f"the command of {team.me} failed with exit code {code}")
+                        if failures >= RESPAWNS_MAX:
+                            _tell(f"the command failed {failures} times in a row, so this agent stops. Is it right?")
+                            return code
                         _tell(f"the command failed with exit code {code}. Whoever leads next starts it again")
                 if failed:
-                    await asyncio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, RESPAWN_PAUSE_MAX_S)
+                    await asyncio.sleep(min(RESPAWN_PAUSE_S * 2 ** (failures - 1), RESPAWN_PAUSE_MAX_S))
                     continue
             except SteppedDownError as error:
                 _tell(f"{error.message}. Waiting to lead again")

@@ -163,10 +163,12 @@ async def changes(team: Team, prefix: str, *, as_json: bool) -> int:
     return 0
 
 
-async def export(team: Team, file: Path) -> None:
-    """Write a backup. A file is replaced only by a whole one."""
+async def export(team: Team, file: Path, *, replaces: bool = False) -> None:
+    """Write a backup. A file with content is replaced only on request, and only by a whole one."""
     data = await team.export()
     try:
+        if file != STANDARD_INPUT and not replaces and file.is_file() and file.stat().st_size:
+            raise UsageError(f"{file} exists already", "name another file, or add --force to replace it")
         if file == STANDARD_INPUT:
             sys.stdout.buffer.write(data)
             sys.stdout.buffer.flush()

@@ -12,8 +12,9 @@ from kingslayer.team.background import thread_loop
 from kingslayer.team.claims import ClaimedTask
 from kingslayer.team.contexts import OpenContext
 from kingslayer.team.leading import Leading
+from kingslayer.team.loop_exits import caller, is_turn
 from kingslayer.team.team import Team, connect
-from kingslayer.team.work_loop import Work, caller, is_turn, why_left
+from kingslayer.team.work_loop import Work, why_left
 
 T = TypeVar("T")
 
@@ -59,7 +60,7 @@ class _Blocking:
 class _Items:
     """Stands for an asynchronous iterator.
 
-    Each `for` statement gets a copy, also through `enumerate` or `islice`, and drops it at its end; see work_loop.py.
+    Each `for` statement gets a copy, also through `enumerate` or `islice`, and drops it at its end; see loop_exits.py.
     """
 
     def __init__(self, items: AsyncIterator[Any], *, is_copy: bool = False) -> None:

@@ -23,8 +23,8 @@ from kingslayer.team.versions import UnreadableError
 
 CHECK_S: Final = 1.0
 GIVE_BACK_S: Final = 3.0
-REPORT_S: Final = 3600.0
-"""How long an agent with finished work waits for a service that does not answer."""
+OUTAGE_S: Final = 3600.0
+"""How long an agent waits for a service that does not answer."""
 
 
 def check_s(lease_s: float) -> float:
@@ -79,6 +79,7 @@ class ClaimedTask:
     Attributes:
         id, payload, type: of the task.
         after: the ids of the tasks that it has waited for. Team.task returns their results.
+        lease_s: if this agent is silent for so long, others can have the task.
         epoch: grows with each claim of the task.
         result: set this to any JSON; it is stored when the task is completed.
         is_open: whether the task waits for a result of this agent.
@@ -92,6 +93,7 @@ class ClaimedTask:
     def __init__(self, card: Card, payload: Any, cards: CardIndex, keys: ClaimKeys, key: LeasedKey | None) -> None:
         assert card.claim is not None
         self.id, self.payload, self.type, self.after, self.epoch = card.id, payload, card.type, card.after, card.epoch
+        self.lease_s = card.lease_s
         self.result: Any = None
         self.is_open = True
         self.lost = asyncio.Event()
@@ -100,6 +102,7 @@ class ClaimedTask:
         self.is_postponed = False
         self._card, self._claim = card, card.claim
         self._cards, self._keys, self._key = cards, keys, key
+        self._named = card.claim.key  # a new key keeps nobody out before the card names it
         self.loop = asyncio.get_running_loop()
         self._overdue_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
         self._is_overdue = False
@@ -116,13 +119,25 @@ class ClaimedTask:
         """Whether this process has a key for the claim, and so must end it."""
         return self._key is not None
 
+    @property
+    def until_s(self) -> float:
+        """Until when no other agent begins the task, on the clock belief.now_s. It grows with each renewal."""
+        key = self._key
+        return key.until_s if key and ClaimKeys.name_of(key) == self._named else -inf
+
+    def is_held(self) -> bool:
+        """Return whether the work may go on. While the lease may have ended, it says no; later perhaps yes."""
+        if self._claim.until_s is not None:
+            return self.is_open and self._cards.time_s() < self._claim.until_s
+        return self.is_open and self._keys.now_s() < self.until_s
+
     async def complete(self) -> bool:
         """Report the result. Return False if it does not count; `lost_to` says why.
 
         That is so if somebody else has taken the task meanwhile. A result that cannot be stored is a failure.
 
         Raises:
-            UnreachableError: the service did not answer for REPORT_S.
+            UnreachableError: the service did not answer for OUTAGE_S.
         """
         try:
             result = as_json("a result", self.result, RESULT_BYTES_MAX)
@@ -177,7 +192,7 @@ class ClaimedTask:
             return card if card.claim.key else replace(card, claim=replace(card.claim, until_s=until_s))
 
         try:
-            await self._change(extended)
+            self._claim = (await self._change(extended)).claim or self._claim
         except LostError as reason:
             self._lose(str(reason))
         return self.is_open
@@ -233,7 +248,7 @@ class ClaimedTask:
 
     async def _report(self, event: Event, change: Callable[[Card], Card], more: Mapping[str, Any]) -> Card:
         """Make a change as soon as the service answers: finished work must not be thrown away."""
-        end_s, is_repeated = self._keys.now_s() + REPORT_S, False
+        end_s, is_repeated = self._keys.now_s() + OUTAGE_S, False
         while True:
             try:
                 if is_repeated:
@@ -292,7 +307,7 @@ class ClaimedTask:
                 is_cut_off = False
             except UnreachableError as error:
                 if not is_cut_off and self.is_open:
-                    LOG.warning("%s. The work on %s goes on", error.message, self.id)
+                    LOG.warning("%s. Others can have %s when its lease has ended", error.message, self.id)
                 is_cut_off = True
             except LostError as reason:
                 if self.is_open:  # otherwise this agent has just ended it
@@ -308,7 +323,9 @@ class ClaimedTask:
         if (await self._cards.store.get(f"live/{named}")) == [None]:
             self._key = await self._keys.new(self._card.lease_s)
             claim = replace(self._claim, key=ClaimKeys.name_of(self._key))
+            named = claim.key
             await self._change(lambda card: replace(card, claim=claim))
+        self._named = named
 
     async def _report_overdue(self) -> None:
         event = Event("failed", self._claim.agent, self._cards.time_s(), self.lost_to)

@@ -110,12 +110,13 @@ def remove_node(node: str) -> None:
 
 @team.command()
 @finds_team
+@click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True, path_type=Path))
-def export(file: Path) -> None:
+def export(file: Path, force: bool) -> None:
     """Write a backup of the team to FILE, or to standard output. Agents can go on working."""
     from kingslayer.team import answers
 
-    with_team(lambda team: answers.export(team, file))
+    with_team(lambda team: answers.export(team, file, replaces=force))
 
 
 @team.command("import")

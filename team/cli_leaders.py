@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from kingslayer.team.cli_options import AS_JSON, COMMAND, LEASE, finds_team, given, is_agent, with_team
+from kingslayer.team.cli_options import AS_JSON, COMMAND, LEASE, TakesText, finds_team, given, is_agent, with_team
 from kingslayer.terminal import say
 
 # Each command imports what it needs when it runs: --help must not wait for it.
@@ -26,7 +26,7 @@ _WORDS: Final = "kingslayer.team.words"
     type=click.FloatRange(0, min_open=True),
     help="Make way for another candidate when this machine is busier than this. 1 means that all its cores are busy.",
 )
-@click.option("--respawn", is_flag=True, help="If COMMAND fails, start it again, here or where another agent leads.")
+@click.option("--respawn", is_flag=True, help="If COMMAND fails, the next leader starts it; up to 20 times in a row.")
 @click.argument("election", metavar="NAME")
 @COMMAND
 def lead(
@@ -87,7 +87,7 @@ def events(election: str, as_json: bool) -> None:
     with_team(lambda team: answers.events(team, election, as_json=as_json))
 
 
-@click.command()
+@click.command(cls=TakesText)
 @finds_team
 @click.argument("text")
 def note(text: str) -> None:
@@ -155,7 +155,7 @@ def check_commit() -> None:
         actions.on_team(place.address, hook.check_commit, place.project)
 
 
-@click.command()
+@click.command(cls=TakesText)
 @is_agent
 @click.option("--first", is_flag=True, help="If KEY has a value already, that one stays.")
 @click.argument("key")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -14,6 +15,7 @@ T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 _META: Final = "kingslayer.team."
+_OPTION: Final = re.compile(r"-h|--[a-z][a-z-]*(=.*)?", re.DOTALL)
 
 
 def _remember(context: click.Context, parameter: click.Parameter, text: str) -> None:
@@ -59,6 +61,28 @@ LEASE = click.option(
 COMMAND = click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND...")
 STOPS_AT_COMMAND: Final = {"allow_interspersed_args": False}
 """The options after the command's name are the command's."""
+
+
+class TakesText(click.Command):
+    """A command whose arguments may begin with a dash, such as "- an item". Only `--name` and `-h` are options."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move the arguments behind `--`, and let click do the rest."""
+        options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)]
+        with_value = {name for option in options if not option.is_flag for name in option.opts}
+        named: list[str] = []
+        texts: list[str] = []
+        words = iter(args)
+        for word in words:
+            if word == "--":
+                texts += words
+            elif word in with_value:
+                if (value := next(words, None)) is None:
+                    return super().parse_args(ctx, [word])  # click says what is missing
+                named += [word, value]
+            else:
+                (named if _OPTION.fullmatch(word) else texts).append(word)
+        return super().parse_args(ctx, [*named, "--", *texts] if texts else named)
 
 
 def given(option: str) -> str:

@@ -8,7 +8,17 @@ from typing import Any, Final
 
 import click
 
-from kingslayer.team.cli_options import AS_JSON, CAN, COMMAND, LEASE, STOPS_AT_COMMAND, finds_team, is_agent, with_team
+from kingslayer.team.cli_options import (
+    AS_JSON,
+    CAN,
+    COMMAND,
+    LEASE,
+    STOPS_AT_COMMAND,
+    TakesText,
+    finds_team,
+    is_agent,
+    with_team,
+)
 from kingslayer.terminal import say
 
 # Each command imports what it needs when it runs: --help must not wait for it.
@@ -27,7 +37,7 @@ _FOR: Final = click.option(
 )
 
 
-@click.command()
+@click.command(cls=TakesText)
 @is_agent
 @click.argument("text", required=False)
 @click.option("--file", type=_FILE, help="Read the text from this file; - is standard input.")
@@ -49,7 +59,7 @@ _FOR: Final = click.option(
 def add(text: str | None, file: Path | None, each: bool, **constraints: Any) -> None:
     """Add a task, and print its id.
 
-    TEXT is the work; - reads it from standard input. Write -- before a TEXT that begins with a dash.
+    TEXT is the work; - reads it from standard input. Write -- before a TEXT that looks like an option.
     """
     from kingslayer.team import answers, task_texts
 
@@ -111,7 +121,7 @@ def claim(task: str, can: tuple[str, ...], for_s: float, victim: str, as_json: b
     return with_team(lambda team: answers.claim(team, task, victim, can, for_s, as_json=as_json), is_recurring=True)
 
 
-@click.command()
+@click.command(cls=TakesText)
 @is_agent
 @click.option("--file", type=_FILE, help="Read the result from this file; - is standard input.")
 @_TASK
@@ -125,7 +135,7 @@ def done(task: str, result: str | None, file: Path | None) -> None:
     with_team(lambda team: answers.done(team, task, result, file), is_recurring=True)
 
 
-@click.command()
+@click.command(cls=TakesText)
 @is_agent
 @_TASK
 @click.argument("reason", default="")
@@ -134,7 +144,7 @@ def fail(task: str, reason: str) -> None:
     _end(task, lambda claimed: claimed.fail(reason))
 
 
-@click.command()
+@click.command(cls=TakesText)
 @is_agent
 @click.option("--pause", "pause_s", **_SECONDS, help="How long nobody gets it. By default twice as long as last time.")
 @_TASK

@@ -14,7 +14,8 @@ from math import inf
 from typing import IO, Any, Final, NamedTuple
 
 from kingslayer.errors import UsageError
-from kingslayer.team import orphans
+from kingslayer.team import belief, orphans
+from kingslayer.team.calls import LOG
 
 STOP_S: Final = 5.0
 """How long a command may take to end after SIGTERM."""
@@ -54,6 +55,7 @@ async def run(
     output: IO[bytes] | int | None = None,
     stop_s: float = STOP_S,
     until_s: Callable[[], float] = lambda: inf,
+    pauses: bool = False,
     is_talking: bool = False,
 ) -> Ended:
     """Run a command until it ends. If this is cancelled, or this process dies, the command is ended.
@@ -65,13 +67,14 @@ async def run(
             its end is returned.
         stop_s: how long it may take to end when it is told to, in seconds.
         until_s: returns when the command must have ended, on the clock belief.now_s.
+        pauses: at that time it is only paused, until `until_s` returns a later one.
         is_talking: it may use the terminal, if there is one: to read what somebody types, or to draw on it.
     """
     terminal = os.dup(0) if is_talking and os.isatty(0) else None
-    numbers = (str(stop_s), str(until_s()), "-" if terminal is None else str(terminal))
+    limits = (str(stop_s), str(until_s()), "pause" if pauses else "end", "-" if terminal is None else str(terminal))
     mark = f"KINGSLAYER_COMMAND_{secrets.token_hex(8)}"
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "kingslayer.team.supervisor", *numbers, mark), *command,
+        *(sys.executable, "-P", "-m", "kingslayer.team.supervisor", *limits, mark), *command,
         stdin=PIPE, stdout=output, stderr=output, env={**os.environ, **variables},
         start_new_session=terminal is None, pass_fds=() if terminal is None else (terminal,),
     )  # fmt: skip
@@ -87,7 +90,7 @@ async def run(
         if source is not None
     ]
     try:
-        await _watch(process, until_s)
+        await _watch(process, until_s, pauses=pauses)
         if copying:
             await asyncio.wait(copying, timeout=STOP_S)
     finally:
@@ -133,16 +136,19 @@ class _Tail:
         del self._data[: -self._bytes_max]
 
 
-async def _watch(process: Process, until_s: Callable[[], float]) -> None:
-    """Wait for the end, and pass each new deadline on."""
+async def _watch(process: Process, until_s: Callable[[], float], *, pauses: bool) -> None:
+    """Wait for the end, pass each new deadline on, and say when the command is paused."""
     assert process.stdin is not None
-    told_s = until_s()
+    told_s, was_paused = until_s(), False
     ending = asyncio.create_task(process.wait())
     while not (await asyncio.wait([ending], timeout=TICK_S))[0]:
         if (new_s := until_s()) != told_s:
             told_s = new_s
             with suppress(OSError):
                 process.stdin.write(f"{new_s}\n".encode())
+        if pauses and (is_paused := belief.now_s() >= new_s) != was_paused:
+            was_paused = is_paused
+            LOG.warning("the command %s", "is paused until the service renews its lease" if is_paused else "goes on")
 
 
 async def _copy(source: asyncio.StreamReader, target: IO[bytes], tails: Sequence[_Tail]) -> None:

@@ -51,6 +51,8 @@ class _Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 MOVED: Final = _Outcome("cancelled", text="an agent of kingslayer 0.2 has taken it over; upgrade to see it")
+UPGRADE: Final = "kingslayer 0.2"
+"""The old record of a moved task needs this. So if an old agent retries it, no old agent can claim it."""
 
 
 class OldTasks:
@@ -136,6 +138,7 @@ class OldTasks:
                     claim = await self._tasks.once("steal", held, self._me, record.needs)
                 else:
                     claim = await self._tasks.once("claim", self._me, record.needs, task)
+                await self._records.update(f"T-{number}", _Record, _with_upgrade)
                 await self._sure.end(claim, msgspec.to_builtins(MOVED))
             status = await self._sure.status(task)
             record = await self._records.read(f"T-{number}", _Record) or record
@@ -143,6 +146,11 @@ class OldTasks:
             return None
         outcome = decode(f"the result of T-{number}", status.result, _Outcome) if status.state == "completed" else None
         return _card(number, record, status, outcome), record.payload, outcome and outcome.result
+
+
+def _with_upgrade(record: _Record | None) -> _Record:
+    assert record is not None, "release 0.1 removes no record"
+    return msgspec.structs.replace(record, needs=tuple(dict.fromkeys((*record.needs, UPGRADE))))
 
 
 def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Outcome | None) -> Card:
@@ -158,6 +166,7 @@ def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Out
         failures = 0 if event.what == "retried" else failures + (event.what == "failed")
     return Card(
         f"T-{number}", number, "ready" if outcome == MOVED else state,
-        needs=record.needs, priority=record.priority, lease_s=record.lease_s, epoch=status.epoch,
+        needs=tuple(need for need in record.needs if need != UPGRADE),
+        priority=record.priority, lease_s=record.lease_s, epoch=status.epoch,
         claim=Claim(agent, "", since_s) if agent else None, failures=failures, events=events, is_mirror=state in OPEN,
     )  # fmt: skip

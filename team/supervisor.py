@@ -1,10 +1,13 @@
 """The process between an agent and its command. It ends the command when the agent dies, or when its lease may end.
 
-    python -m kingslayer.team.supervisor STOP_S UNTIL_S TERMINAL MARK COMMAND…
+    python -m kingslayer.team.supervisor STOP_S UNTIL_S THEN TERMINAL MARK COMMAND…
 
 Each line on stdin is a new UNTIL_S: the time, on a clock that goes on while the machine sleeps, at which no process of
 the command may be left. The agent sends it with each renewal of its lease. If the agent stands still, no line comes,
 and the command ends in time all the same. When stdin closes, the command has to end at once.
+
+THEN is "end", or "pause": at UNTIL_S the command only gets SIGSTOP, and a later UNTIL_S lets it go on. If a paused
+command has to end, it is killed without a further step.
 
 TERMINAL is the descriptor of the terminal from which the command reads, or "-". MARK is the name of a variable that
 every process of the command inherits; see orphans.py.
@@ -20,6 +23,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -41,9 +45,14 @@ class Supervisor:
         terminal: the descriptor from which the command reads.
         mark: of the command's processes.
         command: its arguments.
+        pauses: at `until_s` it is only paused.
     """
 
-    def __init__(self, stop_s: float, until_s: float, terminal: int, mark: str, command: list[str]) -> None:
+    def __init__(
+        self, stop_s: float, until_s: float, terminal: int, mark: str, command: list[str], *, pauses: bool
+    ) -> None:
+        self._pauses = pauses
+        self._is_paused = False
         self._stop_s = stop_s
         self._until_s = until_s
         self._kill_s = inf
@@ -72,9 +81,12 @@ class Supervisor:
                 inputs.remove(0)
                 self._end()
             now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
+            if self._pauses and self._kill_s == inf:
+                self._pause(is_due=now_s >= self._until_s - TICK_S)
+                continue
             if now_s >= self._until_s - self._stop_s:
                 self._end()
-            if now_s >= min(self._kill_s, self._until_s):
+            if self._is_paused or now_s >= min(self._kill_s, self._until_s):
                 _signal_all(signal.SIGKILL)
         while _signal_all(signal.SIGKILL):
             self._reap()
@@ -88,6 +100,16 @@ class Supervisor:
         if lines:
             self._until_s = float(lines[-1])
         return bool(received)
+
+    def _pause(self, *, is_due: bool) -> None:
+        """Stop every process of the command, or let them go on. The watchdog must stay awake."""
+        if is_due and not self._is_paused:
+            spared = {self._watchdog.pid}
+            while stopped := _signal_all(signal.SIGSTOP, spared):  # one may have started another one meanwhile
+                spared |= stopped
+        elif self._is_paused and not is_due:
+            _signal_all(signal.SIGCONT)
+        self._is_paused = is_due
 
     def _end(self) -> None:
         """Ask every process of the command to end, once."""
@@ -105,26 +127,27 @@ class Supervisor:
         return code if code is None or code >= 0 else 128 - code
 
 
-def _signal_all(number: int) -> bool:
-    """Send a signal to every process below this one. Return whether there was one."""
+def _signal_all(number: int, spared: Collection[int] = ()) -> set[int]:
+    """Send a signal to every process below this one, but for the spared ones. Return those that got it."""
     parent_of = parents()
     found = descendants(os.getpid(), parent_of)
 
     def depth(pid: int) -> int:
         return 1 + depth(parent_of[pid]) if pid in found else 0
 
-    for pid in sorted(found, key=depth):  # a script whose child ends first would run its next line
+    chosen = {*found} - {*spared}
+    for pid in sorted(chosen, key=depth):  # a script whose child ends first would run its next line
         with suppress(ProcessLookupError):
             os.kill(pid, number)
-    return bool(found)
+    return chosen
 
 
 def main() -> None:
     """Run the command."""
-    stop_s, until_s, terminal, mark, *command = sys.argv[1:]
+    stop_s, until_s, then, terminal, mark, *command = sys.argv[1:]
     source = subprocess.DEVNULL if terminal == "-" else int(terminal)
     try:
-        supervisor = Supervisor(float(stop_s), float(until_s), source, mark, command)
+        supervisor = Supervisor(float(stop_s), float(until_s), source, mark, command, pauses=then == "pause")
     except OSError as error:
         print(f"cannot start {command[0]}: {error.strerror}", file=sys.stderr)
         _signal_all(signal.SIGKILL)

@@ -200,12 +200,13 @@ class Team:
         """Claim one task after the other, and yield each. It is kept while the body of the loop works, or blocks.
 
         At the end of the body the task is completed, with the `result` that the body has set. If the body raises an
-        exception, the task has failed. After `break`, it is given back.
+        exception, the task has failed. After `break`, it is given back. So it is if the loop stands in a generator, or
+        its iterator in a variable, and the exception is caught before `connect` ends: write `async with task:` there.
 
         Args:
             can: what this agent can do.
-            wait: for new tasks, and for a service that has answered before. Otherwise the loop ends when no task for
-                this agent is ready or paused.
+            wait: for new tasks, and up to an hour for a service that has answered before. Otherwise the loop ends when
+                no task for this agent is ready or paused.
             steal_s: if no task is free, take one over from an agent that has had it for so long, in seconds.
         """
         return self._worker.work(_names(can), wait=wait, steal_s=steal_s)

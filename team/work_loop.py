@@ -1,55 +1,28 @@
-"""The loop `for task in team.work()`, which must know how its body ended.
-
-Python tells an iterator nothing about an exception in the body of a loop. But it drops the iterator at once when the
-loop is left, while the loop's frame still stands at the instruction that left it. For `break` and `return`, that
-instruction pops the iterator. Any other instruction has raised an exception.
-"""
+"""The loop `async for task in team.work()`, which ends each task as its body ended."""
 
 from __future__ import annotations
 
 import asyncio
-import dis
-import inspect
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final
+from typing import Any
 
 from kingslayer.errors import ClientError
 from kingslayer.team.claims import ClaimedTask
-
-_LEAVES_IN_ORDER: Final = ("POP_", "RETURN_", "END_", "INSTRUMENTED_")
-
-
-def caller() -> FrameType | None:
-    """Return the frame that has called the function that calls this."""
-    frame = inspect.currentframe()
-    frame = frame and frame.f_back  # a frame that names itself is a cycle, which would keep the caller's iterator alive
-    return frame and frame.f_back
+from kingslayer.team.loop_exits import caller, is_loop, is_raising
 
 
 def why_left(frame: FrameType | None, loop: int) -> BaseException:
-    """Return why a loop was left early: an Exception if its body raised one, otherwise GeneratorExit.
+    """Return why a loop was left early: an Exception if its body certainly raised one, otherwise GeneratorExit.
 
     Args:
         frame: the one that drops the loop's iterator.
         loop: the id of the frame that has the loop.
     """
-    if frame is None or id(frame) != loop:
-        return GeneratorExit()
-    if dis.opname[frame.f_code.co_code[frame.f_lasti]].startswith(_LEAVES_IN_ORDER):
+    if frame is None or id(frame) != loop or not is_raising(frame):
         return GeneratorExit()
     return ClientError(f"an exception left the loop at {Path(frame.f_code.co_filename).name}:{frame.f_lineno}")
-
-
-def is_loop(frame: FrameType | None) -> bool:
-    """Return whether a frame asks for an iterator in order to begin a `for` statement, and not by a call of `iter`."""
-    return frame is not None and dis.opname[frame.f_code.co_code[frame.f_lasti]] in ("GET_ITER", "GET_AITER")
-
-
-def is_turn(frame: FrameType | None) -> bool:
-    """Return whether a frame asks for an item for the next turn of a `for` statement, and not by a call of `next`."""
-    return frame is not None and dis.opname[frame.f_code.co_code[frame.f_lasti]] == "FOR_ITER"
 
 
 class Work(AsyncGenerator[ClaimedTask, None]):
@@ -84,10 +57,10 @@ class Work(AsyncGenerator[ClaimedTask, None]):
         return self._task
 
     async def athrow(self, typ: Any, val: Any = None, tb: Any = None) -> ClaimedTask:
-        """End the loop with an error, and raise it."""
+        """End the loop with an error, and raise it. After `aclose`, the caller still has the last task."""
         error: BaseException = val or (typ() if isinstance(typ, type) else typ)
         task, self._task, self._is_closed = self._task, None, True
-        if task:
+        if task and not isinstance(error, GeneratorExit):
             await task.settle(error)
         raise error
 

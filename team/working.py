@@ -13,7 +13,7 @@ from kingslayer.team.board import Board
 from kingslayer.team.calls import LOG, UnreachableError
 from kingslayer.team.card_index import Ticket
 from kingslayer.team.claiming import Claimer
-from kingslayer.team.claims import ClaimedTask
+from kingslayer.team.claims import OUTAGE_S, ClaimedTask
 from kingslayer.team.leaderships import Leaderships
 from kingslayer.team.limits import require_lease
 from kingslayer.team.roster import Roster
@@ -53,22 +53,23 @@ class Worker:
 
         async def claim() -> ClaimedTask | None:
             nonlocal is_known
-            told = ""
+            told, limit_s = "", inf
             while True:
                 try:
                     found = await self._next(can, None)
                     if not isinstance(found, ClaimedTask) and steal_s < inf:
                         found = await self.steal("", can, steal_s, None) or found
-                    is_known = True
+                    is_known, limit_s = True, inf
                     if isinstance(found, ClaimedTask):
                         return found
                     if not (found or wait):
                         return None
                     news, level = f"{found.id} is paused. Waiting" if found else "", logging.INFO
                 except UnreachableError as error:
-                    if not (wait and is_known):
+                    limit_s = min(limit_s, self._now_s() + OUTAGE_S)
+                    if not (wait and is_known) or self._now_s() >= limit_s:
                         raise
-                    news, level = f"{error.message}. Trying again", logging.WARNING
+                    news, level = f"{error.message}. Trying again for up to an hour", logging.WARNING
                 if news and news != told:
                     LOG.log(level, "%s", news)
                 told = news

@@ -77,6 +77,22 @@ def test_a_killed_agent_s_task_goes_to_another_one(team: Shell) -> None:
     assert team.tasks()["x"]["state"] == "completed"
 
 
+def test_the_command_of_a_silent_agent_is_paused(team: Shell) -> None:
+    """It stands still when the lease may have ended, and goes on if the agent gets the task back."""
+    team.run("add", "x", "--lease", "2")
+    agent = team.start("work", "--", "sh", "-c", "mkfifo go; sh -c 'echo $$ > pid; read x < go'; echo late")
+    pid = int(reached(lambda: team.read("pid").strip()))
+    agent.send_signal(signal.SIGSTOP)
+    try:
+        reached(lambda: thread_states(pid) == ["T"])
+    finally:
+        agent.send_signal(signal.SIGCONT)
+    reached(lambda: thread_states(pid) == ["S"])
+    (team.folder / "go").write_text("\n")
+    assert agent.wait(PATIENCE_S) == 0
+    assert "T-1: completed" in team.read("output")
+
+
 def test_an_interrupted_agent_gives_its_task_back(team: Shell) -> None:
     """The command gets time to stop, and another agent can begin at once."""
     team.run("add", "x")
@@ -132,7 +148,8 @@ def test_a_leader_makes_way_and_leaves_notes(team: Shell) -> None:
         "lead", "boss", "--lease", "2", "--can", "go", "--", "sh", "-c", "echo $KINGSLAYER_NOTES > notes"
     )
     reached(lambda: "epoch 1. Waiting" in team.read("output"))
-    assert team.run("elect", "boss", "--needs", "go", "--reason", "a parser in Go").code == 0
+    said = team.run("elect", "boss", "--needs", "go", "--reason", "a parser in Go")
+    assert (said.code, "at epoch 1" in said.out) == (0, False)
     assert better.wait(PATIENCE_S) == 0
     assert team.read("notes") == "ask Ann\n"
     assert ": a parser in Go. Waiting to lead again" in team.read("output")
@@ -277,7 +294,7 @@ def test_a_running_agent_claims_and_ends_tasks(team: Shell) -> None:
     team.run("add", "x")
     assert team.run("claim").out == "T-1\nx\n"
     assert team.run("done", "T-1", "--as", "bob").code == 1
-    assert team.run("done", "T-1", "42").out == "T-1 is completed\n"
+    assert team.run("done", "T-1", "-hello").out == "T-1 is completed\n"
 
 
 @pytest.mark.parametrize("victims", ["both", pytest.param("supervisor", marks=pytest.mark.long)])
@@ -321,6 +338,11 @@ def test_each_repository_finds_its_own_team(shell: Shell) -> None:
         "kingslayer team hold src -- kingslayer team hold docs x -- git -c user.name=x -c user.email=x@x commit -qm x"
     )
     run("c", f"touch src docs; git add .; {hold}")
+    run("c", "echo x > src; kingslayer team hold src -- sh -c 'touch held; until test -e go; do sleep 0.1; done' &")
+    reached((shell.folder / "c/held").exists)
+    refused = run("c", "! git -c user.name=x -c user.email=x@x commit -am x && true")
+    (shell.folder / "c/go").touch()
+    assert "holds src" in refused
     (shell.folder / "gitconfig").write_text(f"[core]\nhooksPath = {shell.folder}/hooks\n")
     shell.environment["GIT_CONFIG_GLOBAL"] = str(shell.folder / "gitconfig")
     assert "other repositories use the same hooks" in run("a", "! kingslayer team guard && true")
@@ -361,6 +383,8 @@ def test_nodes_that_are_lost_for_good(team: Shell) -> None:
     node.wait(PATIENCE_S)
     team.serve("--data", "7410", "--alone")
     assert team.run("export", "backup").code == 0
+    assert "exists already" in team.run("export", "backup").err
+    assert team.run("export", "backup", "--force").code == 0
     assert team.run("import", "backup", "--project", "copy").out == "Imported 1 task\n"
     team.close()
     team.serve("--data", "7410")

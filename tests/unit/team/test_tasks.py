@@ -6,11 +6,14 @@ import asyncio
 from collections.abc import Iterator
 from functools import partial
 from itertools import count
+from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kingslayer.errors import Indefinite, UsageError
+from kingslayer.team import UnreachableError, actions, working
 from kingslayer.team.board import TaskInfo
 from kingslayer.team.cards import LEASE_S
 from kingslayer.team.engines import Facets
@@ -138,6 +141,78 @@ def test_an_exception_fails_the_task_and_a_break_gives_it_back() -> None:
         assert ((found := await only(team)).state, found.failures, found.text) == ("ready", 1, "ValueError: no")
 
     play(scene)
+
+
+def test_a_task_outlasts_the_end_of_its_iterator() -> None:
+    """After `aclose`, its agent can still complete it."""
+
+    async def scene(facets: Facets) -> None:
+        team = agent(facets)
+        await team.add("x")
+        task = await anext(tasks := team.work())
+        await tasks.aclose()
+        await asyncio.sleep(2 * LEASE_S)
+        assert await task.complete()
+
+    play(scene)
+
+
+@pytest.mark.parametrize("is_taken", [False, True], ids=["nobody took it", "somebody took it"])
+def test_an_agent_that_is_cut_off_doubts_its_claim(is_taken: bool) -> None:
+    """It says no before another agent can begin, and yes again only if none has. A late failure uses up no try."""
+
+    async def scene(facets: Facets) -> None:
+        (late, network), other = linked(facets), agent(facets)
+        await late.add("x")
+        task = await late.claim()
+        assert task
+        await asyncio.sleep(2 * LEASE_S)
+        assert task.is_held()
+        network.cut()
+        while task.is_held():
+            assert await other.claim() is None
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(LEASE_S)
+        assert not is_taken or await other.claim()
+        network.cut(False)
+        await asyncio.sleep(LEASE_S)
+        assert task.is_held() is not is_taken
+        assert await task.fail("late") is not is_taken
+        assert (await only(other)).failures == (not is_taken)
+
+    play(scene)
+
+
+def test_an_agent_does_not_wait_for_ever_for_its_service(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It outlasts outages below the limit, however many, and ends after a longer one."""
+    monkeypatch.setattr(working, "OUTAGE_S", 60)
+
+    async def scene(facets: Facets) -> None:
+        team, network = linked(facets)
+        waiting = asyncio.ensure_future(anext(team.work(wait=True)))
+        for is_cut in (False, True, False, True, False):
+            network.cut(is_cut)
+            await asyncio.sleep(40)
+        assert not waiting.done()
+        network.cut()
+        with pytest.raises(UnreachableError):
+            await asyncio.wait_for(waiting, 120)
+
+    play(scene)
+
+
+def test_a_leader_s_command_is_not_started_again_for_ever(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """After too many failures in a row, the last exit code counts."""
+    run = AsyncMock(return_value=7)
+    monkeypatch.setattr(actions, "_run_leader", run)
+    monkeypatch.setattr(actions, "RESPAWNS_MAX", 3)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+
+    async def scene(facets: Facets) -> None:
+        assert await actions.lead(agent(facets), "boss", ["false"], [], LEASE_S, 9, respawn=True) == 7
+
+    play(scene)
+    assert run.call_count == 3
 
 
 def test_a_cancelled_task_is_taken_from_its_agent() -> None:

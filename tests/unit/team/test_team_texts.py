@@ -5,12 +5,15 @@ from __future__ import annotations
 import itertools
 from fnmatch import fnmatchcase
 
+import click
 import pytest
 
 from kingslayer.errors import UsageError
+from kingslayer.team import answers, cli_tasks
 from kingslayer.team.addresses import parse, without_secret
 from kingslayer.team.patterns import conflict, cover_of, covers
 from kingslayer.team.task_texts import items, require
+from tests.unit.team.in_memory import agent, play
 
 
 @pytest.mark.parametrize(
@@ -86,3 +89,39 @@ def test_the_items_of_a_markdown_list():
     """Each outer item is a task, with its sublists; ticked items, prose, rules and code are none."""
     text = "# Plan\nProse.\n\n- one\n  - a\n\n  more\n* [ ] two\nlazy\n- [x] done\n\n---\n```\n- code\n```\n1. three\n"
     assert items(text) == ["one\n- a\n\nmore", "two\nlazy", "three"]
+
+
+@pytest.mark.parametrize(
+    ("words", "text", "priority"),
+    [
+        (["- a\n- b"], "- a\n- b", 0),
+        (["--priority", "-5", "-text"], "-text", -5),
+        (["--all of them", "--priority=2"], "--all of them", 2),
+        (["--", "--version"], "--version", 0),
+    ],
+)
+def test_a_text_may_begin_with_a_dash(words, text, priority):
+    """Only a word that looks like an option is one."""
+    found = cli_tasks.add.make_context("add", words).params
+    assert (found["text"], found["priority"]) == (text, priority)
+
+
+@pytest.mark.parametrize("words", [["x", "--fiel"], ["x", "--file"]])
+def test_a_wrong_option_is_no_text(words):
+    """It is refused, and does not become a result."""
+    with pytest.raises(click.UsageError, match=words[1]):
+        cli_tasks.done.make_context("done", words)
+
+
+def test_an_export_replaces_no_file_unasked(tmp_path):
+    """The earlier backup stays as it is."""
+    (file := tmp_path / "backup").write_text("earlier")
+
+    async def scene(facets):
+        with pytest.raises(UsageError, match="exists already"):
+            await answers.export(agent(facets), file)
+        assert file.read_text() == "earlier"
+        await answers.export(agent(facets), file, replaces=True)
+
+    play(scene)
+    assert file.read_text().startswith('{"kingslayer"')

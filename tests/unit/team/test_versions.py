@@ -110,6 +110,22 @@ def test_agents_of_two_releases_do_each_task_once():
     play(scene)
 
 
+def test_an_old_agent_s_retry_runs_no_task_twice():
+    """No old agent gets a task that was taken over; and a task of another client of the service is left alone."""
+
+    async def scene(facets):
+        team, old, register = agent(facets), facets["tasks"][0](), facets["register"][0]()
+        await add_as_before(facets, "taken over")
+        await old.submit(Task("foreign", capabilities=("build",)))
+        assert [task.payload async for task in team.work(["build"])] == ["taken over"]
+        await old.submit(Task("T-1.2", capabilities=tuple((await register.read("team/T-1")).get("needs", ()))))
+        with pytest.raises(Definite):
+            await old.claim("old", [])
+        assert ((await team.task("T-1")).needs, (await old.status("foreign")).state) == ((), "submitted")
+
+    play(scene)
+
+
 def test_a_backup_moves_a_team():
     """Tasks, results, values and notes arrive; a claim does not; and a wrong file or a used team changes nothing."""
 
