@@ -13,7 +13,9 @@ from kingslayer.workloads.election import ElectionWorkload
 from kingslayer.workloads.keyspace import KeyspaceWorkload
 from kingslayer.workloads.lease import LeaseWorkload
 from kingslayer.workloads.lock import LockWorkload
+from kingslayer.workloads.log import LogWorkload
 from kingslayer.workloads.membership import MembershipWorkload
+from kingslayer.workloads.queue import QueueWorkload
 from kingslayer.workloads.register import RegisterWorkload
 from kingslayer.workloads.set import SetWorkload
 from kingslayer.workloads.task_claim import TaskClaimWorkload
@@ -37,6 +39,8 @@ WORKLOADS: Mapping[str, WorkloadFactory] = {
     "keyspace": KeyspaceWorkload,
 }
 
+ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {"log": LogWorkload, "queue": QueueWorkload}
+"""The workloads that run only if the user names them. Suites and campaigns leave them out."""
 
 EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
 """The facets that grant something for a limited time."""
@@ -54,21 +58,24 @@ def interval_s(name: str) -> float:
     return 6.0 if EXPIRING.isdisjoint(find(name)({}).facets) else 3.0
 
 
+def every() -> Mapping[str, WorkloadFactory]:
+    """Return all workloads that a user can name."""
+    return {**WORKLOADS, **ON_REQUEST}
+
+
 def find(name: str) -> WorkloadFactory:
     """Return the workload of this name.
 
     Raises:
         UsageError: there is none.
     """
-    try:
-        return WORKLOADS[name]
-    except KeyError:
-        known = ", ".join(WORKLOADS)
-        raise UsageError(f"unknown workload {name!r}", f"known workloads: {known}") from None
+    if name not in (known := every()):
+        raise UsageError(f"unknown workload {name!r}", f"known workloads: {', '.join(known)}")
+    return known[name]
 
 
 def fitting(facets: Collection[str]) -> list[str]:
-    """Return the names of the workloads that a system with these facets can run."""
+    """Return the names of the workloads that a system with these facets runs unless the user names some."""
     return [name for name, make in WORKLOADS.items() if all(facet in facets for facet in make({}).facets)]
 
 

@@ -36,9 +36,9 @@ def _names(key: str | None) -> Iterable[str]:
 
         return SYSTEMS
     if key == "workload":
-        from kingslayer.workloads import WORKLOADS
+        from kingslayer.workloads import every
 
-        return WORKLOADS
+        return every()
     if key == "nemesis":
         from kingslayer.nemesis import FAMILIES
 

@@ -54,9 +54,9 @@ def _print_bugs(system: Any) -> None:
 @click.command("workloads")
 def workloads() -> None:
     """List the workloads, with the facets that a system needs for each."""
-    from kingslayer.workloads import WORKLOADS
+    from kingslayer.workloads import every
 
-    for name, make in WORKLOADS.items():
+    for name, make in every().items():
         workload = make({})
         _print(name, workload.summary, {"facets": workload.facets})
 

@@ -139,7 +139,7 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
 async def _call(calls: Calls, make: Make, observer: Observer) -> Calls:
     """Call each method of a facet."""
     if calls.kind not in PROTOCOLS:
-        calls.skipped.append(f"kingslayer knows no facet {calls.kind!r}; it knows {', '.join(PROTOCOLS)}")
+        calls.skipped.append(f"try knows no facet {calls.kind!r}; it knows {', '.join(PROTOCOLS)}")
         return calls
     observer.phase(f"trying {calls.name}")
     async with closing(make) as connect:

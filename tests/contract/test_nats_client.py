@@ -11,7 +11,7 @@ import pytest
 from kingslayer.clusters.systems.nats import Nats
 from kingslayer.clusters.systems.nats.connection import Connection
 from kingslayer.clusters.systems.nats.register import NatsRegister
-from kingslayer.clusters.systems.nats.system import CLIENT_PORT
+from kingslayer.clusters.systems.nats.system import CLIENT_PORT, STREAM
 from kingslayer.errors import Definite
 from tests.contract.local_node import LocalNode, opened
 
@@ -99,3 +99,34 @@ def test_a_version_without_times_to_live_has_no_lock() -> None:
     """A lock needs messages with a time to live, which older versions do not have."""
     assert "lock" in Nats("2.15.1").facets
     assert not any("lock" in Nats(version).facets for version in ("2.9.10", "2.10.27"))
+
+
+def test_a_log_has_only_its_own_messages(node: LocalNode, key: str) -> None:
+    """A poll returns the messages of its key from an offset on, with the offsets that their sends returned."""
+
+    async def main() -> None:
+        async with opened(Nats(), node, "log") as (log,):
+            first, _, last = [await log.send(name, number) for number, name in enumerate((key, f"{key}-other", key))]
+            assert await log.poll(key, 1) == [(first, 0), (last, 2)]
+            assert await log.poll(key, first + 1) == [(last, 2)]
+            assert await log.poll(key, last + 1) == []
+
+    asyncio.run(main())
+
+
+def test_a_value_comes_until_it_is_acknowledged(node: LocalNode) -> None:
+    """The first dequeue creates the consumer, which delivers a value again."""
+
+    async def main() -> None:
+        async with opened(Nats(), node, "queue") as (queue,), asyncio.timeout(60):
+            await queue.enqueue(7)
+            with pytest.raises(Definite, match="nobody subscribes"):
+                await queue.dequeue()
+            for _ in range(2):
+                while await queue.dequeue() != 7:
+                    pass
+            await queue.acknowledge()
+            while (await queue.call(f"$JS.API.CONSUMER.INFO.{STREAM}.queue", {}))["num_ack_pending"]:
+                await asyncio.sleep(0.02)
+
+    asyncio.run(main())

@@ -116,8 +116,14 @@ class Connection:
         if client is not None:
             await _shut(client)
 
-    async def request(self, subject: str, payload: bytes, headers: Mapping[str, str] | None = None) -> Msg:
+    async def request(
+        self, subject: str, payload: bytes, headers: Mapping[str, str] | None = None, *, own_inbox: bool = False
+    ) -> Msg:
         """Send one request, once, and return the reply.
+
+        Args:
+            subject, payload, headers: of the request.
+            own_inbox: for a reply that keeps its own subject, as a consumer's message does.
 
         Raises:
             Definite: there is no connection, or nobody subscribes to the subject, so nobody got the request.
@@ -129,7 +135,7 @@ class Connection:
             except OSError as error:
                 raise Definite(str(error)) from None
         client, lost = self._client, self._lost
-        asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, headers=dict(headers or {})))
+        asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, dict(headers or {})))
         ending = asyncio.ensure_future(lost.wait())
         try:
             await asyncio.wait((asking, ending), return_when=asyncio.FIRST_COMPLETED)

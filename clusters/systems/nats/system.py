@@ -78,7 +78,7 @@ class Nats(UpgradeSystem):
     program = PROGRAM
     options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": SETTINGS}
     tunable: ClassVar = {"ping_interval": ('"1s"', '"10s"', '"2m"'), "write_deadline": ('"1s"', '"10s"')}
-    clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock"}
+    clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock", "log": "NatsLog", "queue": "NatsQueue"}
     port = CLIENT_PORT
     extra = "nats"
 

@@ -22,7 +22,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.op import Op
 from kingslayer.verdict import Summary
-from kingslayer.workloads import WORKLOADS
+from kingslayer.workloads import every
 
 COMMAND = Path(sys.executable).with_name("kingslayer")
 """Far above the target of 0.2 s, which benchmarks/startup.py measures: this bound holds on a busy machine."""
@@ -281,7 +281,7 @@ def test_an_interrupt_is_exit_130(kingslayer: Kingslayer, monkeypatch: pytest.Mo
     assert (said.code, json.loads(said.out)["error"]) == (130, "interrupted")
 
 
-@pytest.mark.parametrize(("command", "names"), [("systems", SYSTEMS), ("workloads", WORKLOADS), ("nemeses", FAMILIES)])
+@pytest.mark.parametrize(("command", "names"), [("systems", SYSTEMS), ("workloads", every()), ("nemeses", FAMILIES)])
 def test_lists(kingslayer: Kingslayer, command: str, names: dict[str, Any]) -> None:
     """Each thing there is has one line that begins with its name; what more is told of it is indented below."""
     said = kingslayer(command)

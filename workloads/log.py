@@ -1,0 +1,97 @@
+"""The workload `log`: clients send unique messages to logs and poll them, as with Kafka."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping, Sequence
+from random import Random
+from types import MappingProxyType
+from typing import Any, Final, Protocol
+
+from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.checkers.objects.kafka import Kafka
+from kingslayer.errors import Definite, Indefinite
+from kingslayer.facets import Facet
+from kingslayer.generator import Generator, Script, calls, mix, on_keys, script
+from kingslayer.op import Call
+from kingslayer.protocols import Checker, Client
+from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, key_names
+
+BEHIND: Final = 30
+"""While faults happen, a poll begins up to so many offsets before the end of the polls so far."""
+
+
+class Log(Facet, Protocol):
+    """Facet "log": a list of messages for each key. Offsets are above 0, grow, and may have gaps."""
+
+    async def send(self, key: str, message: int) -> int:
+        """Append a message, and return its offset."""
+
+    async def poll(self, key: str, offset: int) -> Sequence[tuple[int, int]]:
+        """Return the next messages from this offset on, each as offset and message. It may stop at any of them."""
+
+
+class LogClient(FacetClient):
+    """Does `send` and `poll`, and tells the workload the offsets."""
+
+    _facet: Log
+
+    def __init__(self, facet: Log, sent: dict[str, int], polled: dict[str, int]) -> None:
+        super().__init__(facet)
+        self._sent, self._polled = sent, polled
+
+    async def invoke(self, call: Call) -> dict[str, Any]:
+        """Do one call, and answer in the form of the model kafka."""
+        if call.f == "send":
+            offset = self._sent[call.key] = await self._facet.send(call.key, call.value)
+            return {"offset": offset}
+        try:
+            found = await self._facet.poll(call.key, call.value)
+        except Indefinite as error:
+            raise Definite(error.error) from None  # a poll has no effect
+        self._polled[call.key] = found[-1][0] + 1 if found else call.value
+        return {"from": {call.key: call.value}, "msgs": {call.key: found}}
+
+
+class LogWorkload:
+    """Two thirds of the operations send. In the end each log gets one more message, and is polled from its start."""
+
+    name = "log"
+    summary = "clients send messages to logs and poll them; each confirmed message must stay at its offset"
+    facets: Sequence[str] = ("log",)
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"keys": KEYS})
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._keys, self._messages = key_names(options, "log"), itertools.count(1)
+        self._sent, self._polled = dict.fromkeys(self._keys, 0), dict.fromkeys(self._keys, 1)
+
+    def client(self, facet: Log) -> Client:
+        """Return a client of one log facet."""
+        return LogClient(facet, self._sent, self._polled)
+
+    def generator(self) -> Generator:
+        """Return sends, and polls near the end of a log."""
+
+        def send(random: Random) -> Call:
+            return Call("send", random.choice(self._keys), next(self._messages))
+
+        def poll(random: Random) -> Call:
+            key = random.choice(self._keys)
+            return Call("poll", key, max(1, self._polled[key] - random.randrange(BEHIND)))
+
+        return mix(calls(send), calls(send), calls(poll))
+
+    def final(self) -> Generator:
+        """Return for each log one send and the polls up to it. Without that send, a lost end might only be late."""
+        return on_keys(lambda: self._keys, 1, lambda key: script(lambda _: self._read_all(key)))
+
+    def _read_all(self, key: str) -> Script:
+        while (yield Call("send", key, next(self._messages))) != "ok":
+            pass
+        self._polled[key] = 1
+        while self._polled[key] <= self._sent[key]:
+            yield Call("poll", key, self._polled[key])
+
+    def checkers(self) -> Sequence[Checker]:
+        """Return the checkers of logs and of liveness."""
+        return [Kafka(), Liveness(("send", "poll"), STUCK_S)]

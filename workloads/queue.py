@@ -1,0 +1,144 @@
+"""The workload `queue`: clients put unique values into one queue that delivers at least once, and take them out.
+
+A client acknowledges a value only when the history has it. So a dequeue without an answer has removed nothing, and no
+unknown outcome can excuse a lost value.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from random import Random
+from types import MappingProxyType
+from typing import Any, Final, Protocol
+
+from kingslayer.checkers.objects.total_queue import TotalQueue
+from kingslayer.checkers.words import DRAIN
+from kingslayer.errors import Definite, OpError
+from kingslayer.facets import Facet
+from kingslayer.generator import Generator, Script, calls, mix, once, phases, script
+from kingslayer.op import Call
+from kingslayer.protocols import Checker, Client
+from kingslayer.workloads.workload import FacetClient
+
+DEQUEUE: Final = Call("dequeue")
+ASK_S: Final = 0.6
+"""A client gives up a dequeue after this time, before the run would record its outcome as unknown."""
+PROBES: Final = 25
+PROBE_S: Final = 0.2
+"""The queue is empty when it has delivered so many probes, so far apart, and no new value. Probes are negative."""
+DRAIN_S: Final = 30.0
+
+
+class Queue(Facet, Protocol):
+    """Facet "queue": one queue, which delivers a value again within two seconds unless it is acknowledged."""
+
+    async def enqueue(self, value: int) -> None:
+        """Put a value in."""
+
+    async def dequeue(self) -> int | None:
+        """Return a value; None if none comes within about 0.1 s. The value stays in the queue."""
+
+    async def acknowledge(self) -> None:
+        """Remove the value that this client got last. This need not wait for an answer."""
+
+
+@dataclass(slots=True)
+class Values:
+    """The values that the queue has confirmed, and those that it has delivered."""
+
+    confirmed: set[int] = field(default_factory=set)
+    delivered: set[int] = field(default_factory=set)
+
+    @property
+    def are_missing(self) -> bool:
+        """Whether a confirmed value has not come out."""
+        return not self.confirmed <= self.delivered
+
+
+class QueueClient(FacetClient):
+    """Does `enqueue`, `dequeue` and `drain`."""
+
+    _facet: Queue
+
+    def __init__(self, facet: Queue, values: Values) -> None:
+        super().__init__(facet)
+        self._values, self._has_value = values, False
+
+    async def invoke(self, call: Call) -> Any:
+        """Acknowledge the value of the last call, and do this one. A client whose call timed out gets no other."""
+        if self._has_value:
+            self._has_value = False
+            with suppress(OpError):
+                await self._facet.acknowledge()
+        if call.f == DRAIN:
+            return await self._drain()
+        if call.f == "enqueue":
+            await self._facet.enqueue(call.value)
+            self._values.confirmed.add(call.value)
+            return call.value
+        if (value := await self._dequeue()) is None:
+            raise Definite("nothing was delivered", None)  # that proves no empty queue: a value may come again
+        self._values.delivered.add(value)
+        self._has_value = True
+        return value
+
+    async def _dequeue(self) -> int | None:
+        try:
+            async with asyncio.timeout(ASK_S):
+                return await self._facet.dequeue()
+        except (OpError, TimeoutError) as error:
+            raise Definite(str(error) or "no answer in time") from None
+
+    async def _drain(self) -> list[int]:
+        """Return the values that come until none is missing, or until the queue is empty. They are not acknowledged."""
+        found, probes, idle = [], itertools.count(-1, -1), 0
+        while self._values.are_missing and idle < PROBES:
+            await asyncio.sleep(PROBE_S)
+            with suppress(OpError, TimeoutError):
+                await asyncio.wait_for(self._facet.enqueue(probe := next(probes)), ASK_S)
+                while (value := await self._dequeue()) is not None:
+                    if value < 0 or (value in self._values.delivered and value not in found):
+                        idle += value == probe
+                        await self._facet.acknowledge()
+                    elif value not in found:
+                        self._values.delivered.add(value)
+                        found.append(value)
+                        idle = 0
+        return found
+
+
+class QueueWorkload:
+    """Half of the operations enqueue. In the end all clients dequeue, and one drains the queue."""
+
+    name = "queue"
+    summary = "clients enqueue unique values, dequeue and acknowledge them; each must come out at least once"
+    facets: Sequence[str] = ("queue",)
+    options: Mapping[str, Sequence[str]] = MappingProxyType({})
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self._values = Values()
+
+    def client(self, facet: Queue) -> Client:
+        """Return a client of one queue facet."""
+        return QueueClient(facet, self._values)
+
+    def generator(self) -> Generator:
+        """Return as many enqueues as dequeues, so that values wait in the queue when a fault comes."""
+        values = itertools.count(1)
+        return mix(calls(lambda _: Call("enqueue", None, next(values))), calls(lambda _: DEQUEUE))
+
+    def final(self) -> Generator:
+        """Return dequeues while they succeed, and then one drain."""
+        return phases(script(self._take_all), once(Call(DRAIN, lasts_s=DRAIN_S)))
+
+    def _take_all(self, _: Random) -> Script:
+        while (yield DEQUEUE) == "ok":
+            pass
+
+    def checkers(self) -> Sequence[Checker]:
+        """Return the checker of queues that deliver at least once."""
+        return [TotalQueue()]
