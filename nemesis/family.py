@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -18,6 +18,9 @@ from kingslayer.protocols import CLIENT_PROCESSES, Backend, Cluster, Fault, HasU
 from kingslayer.relays import RELAYS
 
 Hold = Literal["links", "access", "connections", "servers", "clocks", "clients"]
+
+WORKERS: Final = "workers"
+"""What a family uses if it hits a library's workers. No cluster has them."""
 
 
 def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
@@ -83,6 +86,8 @@ class Family:
 
     def why_impossible(self, backend: Backend, system: System) -> str:
         """Return why this backend and system cannot have its faults; empty if they can."""
+        if WORKERS in self.uses:
+            return "only the workers of a library can have it"
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kingslayer.config import Schedule, When
 from kingslayer.errors import Definite, InternalError
 from kingslayer.nemesis.families import family
-from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.family import WORKERS, Family
 from kingslayer.nemesis.schedule.moments import Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed
@@ -67,7 +67,8 @@ class Nemesis:
             The call's value, with the nodes that were hit and the evidence.
 
         Raises:
-            Definite: there is no fault: the moment did not come in time, or another active fault holds the same thing.
+            Definite: there is no fault: the moment did not come in time, another active fault holds the same thing,
+                or the fault found nothing to hit.
             FaultError: the fault did not take effect. It counts as active until it is healed.
             UsageError: the parameters are wrong.
         """
@@ -143,7 +144,7 @@ class Nemesis:
         try:
             resolved = await fault.inject()
         except Definite:
-            if each.waits:
+            if each.waits or WORKERS in each.uses:
                 del self._active[number]
             raise
         self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.locks.workers import Lives, name_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history import NEVER_COMPLETES, History, Operation
 from kingslayer.verdict import Verdict
@@ -23,6 +26,9 @@ GRANTS: Final = {
 HOLDS_MIN: Final = 5
 """A valid verdict needs so many certain holds."""
 
+LATE_NS: Final = 100_000_000
+"""A worker that starts so long after the first one is a newcomer."""
+
 
 @dataclass(slots=True)
 class Hold:
@@ -31,12 +37,14 @@ class Hold:
     Attributes:
         grant: that operation.
         expiry_ns: the hold does not expire before this time.
+        alive_ns: its worker lived until this time at least.
         ending: the worker's next operation, which ends or renews the hold.
         disturbed_ns: from this time on, a former holder may have ended the hold.
     """
 
     grant: Operation
     expiry_ns: int
+    alive_ns: int = NEVER_COMPLETES
     ending: Operation | None = None
     disturbed_ns: int = NEVER_COMPLETES
 
@@ -58,7 +66,8 @@ class Hold:
         """The earliest time at which the next worker may get the same thing."""
         if self.completion:
             return self.disturbed_ns
-        return min(self.expiry_ns, self.disturbed_ns, self.ending.begin_ns if self.ending else NEVER_COMPLETES)
+        ending_ns = self.ending.begin_ns if self.ending else NEVER_COMPLETES
+        return min(self.expiry_ns, self.alive_ns, self.disturbed_ns, ending_ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +78,15 @@ class OneHolder:
 
     Cannot detect: a hold that outlives its timeout; a late completion that is accepted; grants of unknown outcome.
 
-    Cost: O(n log n), and one pass over the holds of the same thing for each late ending.
+    Cost: O(n log n), and one pass over the holds of the same thing for each conflict that is excused.
 
     Why it is sound: of two grants, one took effect first, and its hold must have ended before the other one returned.
     Two grants are an anomaly only if that is impossible in both orders. A hold may end as soon as its worker invokes
     anything else, or when its timeout has passed since the *invocation* of the grant. Without `checks_owner`, it may
-    also end by a late call of a former holder. That can make its own ending late in turn. A completion counts only if
-    it returned before its claim could have been lost.
+    also end by a late call of a former holder. That can make its own ending late in turn. A late call of unknown
+    outcome may take effect at any later time, but only once: so each one excuses all up to the first conflict that
+    nothing else explains. A hold may end when its worker's process dies. A completion counts only if it returned
+    before its claim could have been lost.
 
     Args:
         timeout_s: how long a hold lasts at least; None: until its worker ends it.
@@ -90,19 +101,19 @@ class OneHolder:
         """Report the first anomaly of each thing. The verdict is unknown if workers did not take turns."""
         things = holds_of(history, self.timeout_s)
         found: list[Finding] = []
+        excuses: list[str] = []
         for task, holds in things.items():
             if not self.checks_owner:
-                _disturb(holds)
+                excuses += _Disturbance(holds).excuses()
             if pair := next(_conflicts(holds), None):
-                found.append(_finding(task, holds, *pair))
+                found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
         if not found and (len(certain) < HOLDS_MIN or len(set(certain)) < 2):
             reason = f"only {len(certain)} grants to {len(set(certain))} workers could be checked"
-            return Verdict(
-                status="unknown", reasons=(f"{reason}, and a verdict needs {HOLDS_MIN} grants to 2 workers",)
-            )
+            reason += f", and a verdict needs {HOLDS_MIN} grants to 2 workers"
+            return Verdict(status="unknown", reasons=(reason, *excuses[:1]))
         proved = f"In {len(certain):,} grants, no worker got what another one still had."
-        return verdict_of(self.name, found, proved=proved)
+        return verdict_of(self.name, found, proved=proved, reasons=() if found else excuses[:1])
 
 
 def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list[Hold]]:
@@ -110,26 +121,62 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
     things: dict[str | None, list[Hold]] = defaultdict(list)
     last: dict[str, Hold] = {}
     length_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
+    lives = Lives(history)
     for operation in history.operations():
         if hold := last.pop(operation.who, None):
-            hold.ending = operation
+            life = lives.of(hold.grant)
+            hold.ending = None if life and life.gone_ns < operation.begin_ns else operation  # the dead send nothing
         if operation.answer and operation.invocation.f in GRANTS:
-            last[operation.who] = Hold(operation, min(operation.begin_ns + length_ns, NEVER_COMPLETES))
-            things[operation.answer.value].append(last[operation.who])
+            hold = last[operation.who] = Hold(operation, min(operation.begin_ns + length_ns, NEVER_COMPLETES))
+            hold.alive_ns = life.alive_ns if (life := lives.of(operation)) else NEVER_COMPLETES
+            things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
     return dict(things)
 
 
-def _disturb(holds: Sequence[Hold]) -> None:
-    """Note for each hold from when on a late call may have ended it."""
-    calls = [hold.late for hold in holds if hold.late]
-    while calls:
-        call = calls.pop()
-        for hold in holds:
-            if hold.grant.begin_ns <= call.end_ns:
+class _Disturbance:
+    """Notes for each hold from when on a late call may have ended it.
+
+    Args:
+        holds: of one thing, in the order of their grants' invocations.
+    """
+
+    def __init__(self, holds: Sequence[Hold]) -> None:
+        self._holds = holds
+        self._begins = [hold.grant.begin_ns for hold in holds]
+        self._ends = [*accumulate(map(self._end_ns, holds), max)]
+
+    @staticmethod
+    def _end_ns(hold: Hold) -> int:
+        """Return the time after which no late call matters to a hold."""
+        if hold.completion:
+            return NEVER_COMPLETES
+        return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
+
+    def excuses(self) -> Iterator[str]:
+        """Disturb the holds. Yield a remark for each conflict that only a call of unknown outcome explains."""
+        calls = [hold.late for hold in self._holds if hold.late]
+        for call in calls:
+            if call.outcome != "info":
+                self._disturb(call.begin_ns, call.end_ns)
+        for call in sorted((call for call in calls if call.outcome == "info"), key=lambda call: call.begin_ns):
+            pair = next(_conflicts(self._holds), None)
+            if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
+                return
+            self._disturb(call.begin_ns, end_ns)
+            yield (
+                f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, which an "
+                f"earlier {call.invocation.f} of unknown outcome may explain: if it cannot, give checks_owner=True"
+            )
+
+    def _disturb(self, begin_ns: int, end_ns: int) -> None:
+        spans = [(begin_ns, end_ns)]
+        while spans:
+            begin_ns, end_ns = spans.pop()
+            for hold in self._holds[bisect_left(self._ends, begin_ns) : bisect_right(self._begins, end_ns)]:
                 was_late = hold.late
-                hold.disturbed_ns = min(hold.disturbed_ns, call.begin_ns)
+                hold.disturbed_ns = min(hold.disturbed_ns, begin_ns)
                 if hold.late and not was_late:
-                    calls.append(hold.late)
+                    spans.append((hold.late.begin_ns, hold.late.end_ns))
 
 
 def _conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
@@ -141,20 +188,32 @@ def _conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
         active.append(second)
 
 
-def _finding(task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
+def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
     kind, what = GRANTS[first.grant.invocation.f]
-    one, other = seconds(first.grant.end_ns, second.grant.end_ns)
-    why = f"{first.grant.who} had not given it back"
+    (one, other), holder = seconds(first.grant.end_ns, second.grant.end_ns), name_of(first.grant)
+    why = f"{holder} had not given it back"
     if first.completion and first.completion.end_ns < second.grant.begin_ns:
-        kind, why = "claimed after its completion", f"{first.grant.who} had completed it"
+        kind, why = "claimed after its completion", f"{holder} had completed it"
     elif first.completion and first.completion.begin_ns <= second.grant.end_ns:
-        why = f"{first.grant.who} completed it, and never gave it back"
+        why = f"{holder} completed it, and never gave it back"
     elif first.expiry_ns < NEVER_COMPLETES:
         why += ", and it had not expired"
-    summary = f"{first.grant.who} got {what.format(task)} at {one}, and {second.grant.who} got it at {other}: {why}"
-    late = (hold.late for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns)
-    cause = next((call for call in late if call.begin_ns <= second.grant.end_ns), None)
-    if cause:
-        summary += f". Meanwhile {cause.who}, whose time was over, called {cause.invocation.f}"
-    evidence = filter(None, (first.grant, first.ending, cause, second.grant, second.completion))
-    return Finding(kind, summary, events_of(*evidence), task, wrong=second.grant, why=why)
+    summary = f"{holder} got {what.format(task)} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
+    evidence = [first.grant, first.ending, second.grant, second.completion]
+    late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]
+    cause = next((hold for hold in reversed(late) if hold.late and hold.late.begin_ns <= second.grant.end_ns), None)
+    if cause and cause.late:
+        summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
+        evidence += [cause.grant, cause.late]
+    elif newcomer := _newcomer(history, first.grant.end_ns, second.grant.end_ns):
+        summary += f". Meanwhile {name_of(newcomer)} had started: does making an object free what others have?"
+    return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=why)
+
+
+def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:
+    """Return the first operation of a seat that started in this time, long after the others."""
+    firsts: dict[str | None, Operation] = {}
+    for operation in history.operations():
+        firsts.setdefault(operation.invocation.node, operation)
+    begin_ns = max(begin_ns, min(each.begin_ns for each in firsts.values()) + LATE_NS)
+    return next((each for seat, each in firsts.items() if seat and begin_ns < each.begin_ns <= end_ns), None)

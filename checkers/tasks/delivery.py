@@ -10,8 +10,9 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, holds_of
+from kingslayer.checkers.locks.workers import Lives, name_of
 from kingslayer.checkers.words import seconds
-from kingslayer.history import History, Operation
+from kingslayer.history import NEVER_COMPLETES, History, Operation
 from kingslayer.verdict import Verdict
 
 
@@ -28,8 +29,8 @@ class Delivery:
 
     Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task, so more
     tasks than that must be missing. One empty answer proves nothing, because a claim may lose a race. The wait begins
-    with the first empty answer after all other work. Each answer adds at most a tenth of `wait_s` to it, so a machine
-    that stalls does not use it up.
+    with the first empty answer after all other work and the last heal. Each answer adds at most a tenth of `wait_s` to
+    it, so a machine that stalls does not use it up.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
@@ -42,7 +43,7 @@ class Delivery:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
         missing = _missing(history)
         if len(missing) <= sum(claim.outcome == "info" for claim in history.operations(["claim"])):
-            reason = f"{len(missing)} tasks are missing, but claims that raised an exception may have taken them"
+            reason = f"{len(missing)} tasks are missing, but claims of unknown outcome may have taken them"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         empty = _last_refusals(history)
         if not _asked_for(self.wait_s, empty):
@@ -63,13 +64,14 @@ class Succession:
 
     Detects: "stuck": the lock should be free, but all workers are refused for `wait_s`, until the end of the run.
 
-    Cannot detect: a long wait that ends. A worker may also keep the lock after a call of unknown outcome, or after its
-    death if nothing expires. If nobody gets the lock again in these cases, the verdict is unknown.
+    Cannot detect: a long wait that ends. A worker that still runs may also keep the lock after a call of unknown
+    outcome, and so may a dead one if nothing expires. If nobody gets the lock again then, the verdict is unknown.
 
     Cost: O(n).
 
-    Why it is sound: all outcomes are known, so nobody holds it without a grant in the history. The last grant was given
-    back, or its timeout is part of the wait. The wait is measured as in Delivery, so a stall does not use it up.
+    Why it is sound: the last grant was given back, or its timeout is part of the wait. Whoever else may hold the lock
+    had a call of unknown outcome. Then holds must expire, and the wait begins when that worker is gone, so that it
+    renews nothing. The wait is measured as in Delivery, so neither a stall nor a fault uses it up.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
@@ -87,24 +89,36 @@ class Succession:
         end_ns = max((each.completion.time for each in operations if each.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, ())
-        grant, ending, refusals = last.grant, last.ending, _last_refusals(history)
+        grant, ending, lives = last.grant, last.ending, Lives(history)
         is_given_back = ending and ending.answer and ending.invocation.f != "die"
-        is_free = (is_given_back or self.expires) and all(each.outcome != "info" for each in operations)
+        doubts = [each for each in operations if each.outcome == "info"]
+        if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
+            doubts.append(ending)  # a fault may have kept it from the server
+        gone_ns = [life.gone_ns if self.expires and (life := lives.of(each)) else NEVER_COMPLETES for each in doubts]
+        refusals = _last_refusals(history, max(gone_ns, default=0))
         at, end = seconds(grant.end_ns, end_ns)
-        summary = f"{grant.who} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
-        if not (is_free and _asked_for(self.wait_s, refusals)):
-            return Verdict(
-                status="unknown", reasons=(f"{summary}; the calls since then do not prove that it is stuck",)
-            )
-        why = "was given back" if is_given_back else "should have expired"
+        summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
+        cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
+        since = f"; {_told(cause)}" if cause else ""
+        if not ((is_given_back or self.expires) and _asked_for(self.wait_s, refusals)):
+            reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
+            return Verdict(status="unknown", reasons=(reason,))
+        why = "was given back" if is_given_back and not cause else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
-        evidence = events_of(*filter(None, (grant, ending, refusals[0], refusals[-1])))
-        return verdict_of(self.name, [Finding("stuck", summary, evidence)])
+        evidence = events_of(*filter(None, (grant, ending, cause, refusals[0], refusals[-1])))
+        return verdict_of(self.name, [Finding("stuck", summary + since, evidence)])
 
 
-def _last_refusals(history: History) -> list[Operation]:
-    """Return the refused requests for a task, the lock or the leadership that began after the last success."""
-    busy_ns = max(operation.end_ns for operation in history.operations() if operation.answer)
+def _told(call: Operation) -> str:
+    """Return what became of a call that did not succeed."""
+    error = call.completion and call.completion.error
+    return f'the {call.invocation.f} of {name_of(call)} at {seconds(call.begin_ns)[0]} ended with "{error}"'
+
+
+def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
+    """Return the refused requests for a task, the lock or the leadership after the last success and the last heal."""
+    healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
+    busy_ns = max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
     refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
     return [
         each for each in refused if each.completion and each.completion.observed is not UNSET

@@ -1,1 +1,1 @@
-"""Runs of a user's own claim, lock and leader functions, in this process and without a cluster."""
+"""Runs of a library without a cluster: workers in threads or processes call a user's claim, lock or leader code."""

@@ -1,138 +1,141 @@
-"""The client that calls a user's functions: plain ones in a thread of its own, async ones on the event loop."""
+"""The client of a seat: it turns operations into calls of the user's object, and says when a worker is gone."""
 
 from __future__ import annotations
 
-import asyncio
-import inspect
-import reprlib
-import threading
-from collections.abc import Callable
-from concurrent.futures import Future
+from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from queue import SimpleQueue
-from typing import Any, Final
+from typing import Any
 
-from kingslayer.errors import ClientError, ContractError, Definite, NotLeader, describe, traceback_of
+from kingslayer.errors import ClientError, ContractError, Definite, OpError
+from kingslayer.harness.libraries.crew import Crew, Seat
+from kingslayer.harness.libraries.faults import Faults
+from kingslayer.harness.libraries.instance import ANSWERS, CAMPAIGN, OVER, Instance
+from kingslayer.harness.libraries.processes import Process
+from kingslayer.harness.libraries.traps import Trap
 from kingslayer.harness.libraries.work import Board
-from kingslayer.op import Call
-from kingslayer.plain_values import as_type, plain
-
-Connect = Callable[[str], Any]
-"""Takes the name of a new worker, and returns an object with that worker's functions. Usually it is a class."""
-
-MISTAKES: Final = (TypeError, NameError, AttributeError)
-"""These exceptions end the run. After any other one, the outcome of the call is unknown."""
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.op import GONE, Call
 
 
-class Caller:
-    """Calls plain functions one after the other in one thread, as SQLite's connections require.
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """What the clients of a run have in common.
 
-    The thread is a daemon, unlike those of an executor: a function that hangs must not keep the process alive.
+    Attributes:
+        methods: those of the user's class that the run calls.
+        expires: whether a worker that dies may keep what it has.
     """
 
-    def __init__(self) -> None:
-        self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
-        threading.Thread(target=self._serve, name="kingslayer worker", daemon=True).start()
-
-    async def call(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Return the result of a plain or async function. A plain one runs even if this is cancelled."""
-        if inspect.iscoroutinefunction(function):
-            return await function(*args)
-        future: Future[Any] = Future()
-        future.set_running_or_notify_cancel()
-        self._calls.put((partial(function, *args), future))
-        result = await asyncio.wrap_future(future)
-        return await result if inspect.isawaitable(result) else result
-
-    def end(self) -> None:
-        """Let the thread end after its last call."""
-        self._calls.put(None)
-
-    def _serve(self) -> None:
-        for function, future in iter(self._calls.get, None):
-            try:
-                future.set_result(function())
-            except StopIteration as error:  # asyncio cannot pass it on
-                future.set_exception(ClientError(describe(error), traceback_of(error)))
-            except BaseException as error:
-                future.set_exception(error)
+    crew: Crew
+    board: Board
+    faults: Faults
+    recorder: Recorder
+    methods: Mapping[str, bool]
+    expires: bool
 
 
 class FunctionClient:
-    """One worker's object of the user's class.
+    """The workers of one seat, until a call has an unknown outcome."""
 
-    Args:
-        connect: makes the object.
-        board: on which the tasks are noted.
-        seat: the place of this worker, such as "w3". A worker that replaces it has the same seat and a new name.
-    """
-
-    def __init__(self, connect: Connect, board: Board, seat: str) -> None:
-        self._connect, self._board, self._seat = connect, board, seat
-        self._functions: Any = None
+    def __init__(self, shared: Shared, seat: Seat) -> None:
+        self._shared, self._board, self._seat = shared, shared.board, seat
+        self._worker: Instance | Process | None = None
+        self._alive_ns = 0
 
     async def open(self) -> None:
-        """Make the object."""
-        self._name, self._caller = self._board.new_name(self._seat), Caller()
-        self._functions = await self._caller.call(self._connect, self._name)
+        """Make the object of a new worker."""
+        seat = self._seat
+        self._worker = worker = await seat.take()
+        self._name = self._board.new_name(seat.name)
+        self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
+        if isinstance(worker, Process):
+            worker.on_end = partial(self._gone, self._born_ns)
+        await worker.open(self._name, *filter(None, [seat.address]))
+        self._board.present.add(seat.name)
 
-    def has(self, method: str) -> bool:
-        """Return whether the object has a method."""
-        return callable(getattr(self._functions, method, None))
-
-    async def close(self) -> None:
-        """Close the object, if it can be closed."""
+    async def close(self, is_polite: bool = True) -> None:
+        """Close the object, and kill its process if it has one."""
+        worker, self._worker = self._worker, None
+        if worker is None:
+            return
         try:
-            if self.has("close"):
-                with suppress(Exception):  # as for all clients: it changes nothing of what was recorded
-                    await self._caller.call(self._functions.close)
+            with suppress(OpError):
+                if is_polite and await worker.close() and isinstance(worker, Instance):
+                    self._gone(self._born_ns, is_on_purpose=True)
         finally:
-            self._functions = None
-            self._caller.end()
+            self._seat.leave(worker)
 
-    async def invoke(self, call: Call) -> str | None:
-        """Do one call; return the task for a claim."""
+    async def invoke(self, call: Call) -> str | int | None:
+        """Do one call. Return the task for a claim, and the term for the question whether an elector leads."""
+        if self._worker is None or (isinstance(self._worker, Process) and self._worker.has_ended):
+            if not self._seat.is_hit:
+                await self._replace()
+            raise Definite("not sent: the worker was dead")
         match call.f:
             case "claim":
                 return await self._claim()
             case "acquire":
-                if not await self._ask("acquire", bool, "True or False"):
+                if not await self._call("acquire"):
                     raise Definite("the lock is taken", None)
+            case "lead" if CAMPAIGN in self._shared.methods:
+                return await self._term()
             case "lead":
-                if (leader := await self._ask("leader", str | None, "a worker's name or None")) != self._name:
+                if (leader := await self._call("leader")) != self._name:
                     raise Definite("not the leader", leader)
             case "die":
-                await self.close()
-                await self.open()
+                await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.expires)
             case _:
-                answer = plain(await self._call(call.f, *filter(None, [call.key])))
-                if isinstance(answer, int) and not answer:  # False, or a count of no rows
-                    raise Definite("refused")
+                await self._call(call.f, *filter(None, [call.key]))
         return None
 
+    async def _replace(self, is_polite: bool = True) -> None:
+        await self.close(is_polite)
+        await self.open()
+
     async def _claim(self) -> str:
-        task: str | None = await self._ask("claim", str | None, "the str that submit got, or None")
+        task: str | None = await self._call("claim")
         if task is None:
             raise Definite("no task", None)
         if task not in self._board.claims:
-            raise self._wrong("claim", f"returned {task!r}, which this run did not submit: begin with an empty queue")
-        self._board.claimed(self._seat, task)
+            raise ContractError(f"claim returned {task!r}, which this run did not submit: begin with an empty queue")
+        self._board.claimed(self._seat.name, task)
         return task
 
-    async def _ask(self, method: str, kind: Any, expected: str) -> Any:
-        answer = as_type(await self._call(method), kind)
-        if not isinstance(answer, kind):
-            raise self._wrong(method, f"returned {reprlib.repr(answer)}: it must return {expected}")
-        return answer
+    async def _term(self) -> int:
+        term: int = await self._call(CAMPAIGN)
+        if term == OVER:
+            await self._replace()
+        if term <= 0:
+            raise Definite("not the leader", None)
+        return term
 
     async def _call(self, method: str, *args: str) -> Any:
+        assert self._worker is not None
+        sent_ns = self._shared.recorder.now_ns()
         try:
-            return await self._caller.call(getattr(self._functions, method), *args)
-        except NotLeader as refusal:  # a worker keeps its seat
-            raise Definite(refusal.error) from None
-        except MISTAKES as error:
-            raise self._wrong(method, f"raised {describe(error)}") from error
+            answer = await self._worker.call(method, args, self._trap(method))
+        except ContractError as mistake:
+            if self._shared.faults.have_begun:  # a library with a broken connection may raise anything
+                raise ClientError(mistake.message) from mistake
+            raise
+        self._alive_ns = sent_ns
+        return answer
 
-    def _wrong(self, method: str, what: str) -> ContractError:
-        return ContractError(f"{type(self._functions).__name__}.{method} {what}")
+    def _trap(self, method: str) -> Trap | None:
+        if (trap := self._shared.crew.trap) is None or trap[0].call != ("take" if method in ANSWERS else "give"):
+            return None
+        point, hit = trap
+
+        async def reached(place: str) -> bool:
+            return hit(self._seat.name, method, place)
+
+        return Trap(point.request, reached)
+
+    def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
+        recorder, seat = self._shared.recorder, self._seat.name
+        life = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
+        if not is_on_purpose:
+            recorder.exception("run", seat, ClientError("its process has ended by itself"))
+        recorder.record(f"{GONE}:{seat}", "info", GONE, seat, None, life)

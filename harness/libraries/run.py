@@ -9,18 +9,19 @@ import secrets
 import sys
 import threading
 import warnings
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
-from kingslayer.config import OPTIONS, RunConfig
+from kingslayer.config import OPTIONS, RunConfig, families
 from kingslayer.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
-from kingslayer.harness.libraries.client import Connect
-from kingslayer.harness.libraries.criteria import Promises
+from kingslayer.harness.libraries.instance import Connect, Recipe, Refusal
+from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library
-from kingslayer.harness.run.judge import stall_remarks
+from kingslayer.harness.run.judge import exception_remarks, stall_remarks
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.run.runner import Run, write_report
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -37,18 +38,26 @@ SEED: Final = "KINGSLAYER_SEED"
 
 @dataclass(frozen=True)
 class Workers:
-    """Workers that call your functions at the same time, in this process. See docs/how-to-functions.md.
+    """Workers that call your functions at the same time. See docs/how-to-functions.md.
 
     Each check returns the summary of a valid run. Otherwise it raises AnomalyFound, or Inconclusive if the run proves
     nothing. It raises UsageError for a wrong argument, and ContractError for a mistake in your class.
 
     Args:
-        connect: your class, or a function. It gets a new worker's name, and returns an object for this worker alone.
-            It and the object's methods may be plain or async. If there is a method `close`, it is called at the end.
+        connect: your class, or a function. It gets a new worker's name, and its address if there is a server. It
+            returns an object for this worker alone. It and the object's methods may be plain or async. If there is a
+            method `close`, it is called at the end.
         timeout: seconds after which a claim, a lock or a leadership may expire; None if they never do.
         checks_owner: you promise that a worker cannot give back what has expired and now belongs to another one.
+        deadline: seconds for which a leader may go on after another one has started; by default the timeout. Only for
+            a library that elects by callbacks.
+        refusals: the exceptions by which your methods say no, and nothing has happened: classes, or parts of messages.
         count: number of workers.
-        time_limit: seconds for which they work.
+        processes: whether each worker has a process of its own, and not only a thread.
+        server: the address of the library's server.
+        faults: their names, in a list or with commas; or "all", for those that are possible.
+        interval: seconds from one fault to the next; by default long enough for a timeout to pass.
+        time_limit: seconds for which the workers work: by default 5, and with faults 20 or five timeouts.
         patience: seconds that one call may take, and that workers may have to ask for something that is free.
         seed: of the workers' choices; by default $KINGSLAYER_SEED, or a new one. It does not decide who wins a race.
         store: the folder that keeps the runs.
@@ -58,8 +67,14 @@ class Workers:
     _: KW_ONLY
     timeout: float | None = None
     checks_owner: bool = False
+    deadline: float | None = None
+    refusals: Refusal | Sequence[Refusal] = ()
     count: int = 8
-    time_limit: float = 5.0
+    processes: bool = False
+    server: str | None = None
+    faults: str | Sequence[str] = ()
+    interval: float | None = None
+    time_limit: float | None = None
     patience: float = 10.0
     seed: int | None = None
     store: str | Path = "store"
@@ -86,6 +101,10 @@ class Workers:
 
         The methods are `leader()`, and optionally `resign()`. `leader` tries to become the leader or to renew the
         leadership, and returns the leader's name, or None.
+
+        For a library that elects by callbacks, `campaign(started, stopped)` takes the place of `leader`. It starts or
+        runs the election, and lets the library call `started()` when the worker leads, and `stopped()` when it no
+        longer does.
         """
         __tracebackhide__ = True
         return self._check(LEADER)
@@ -95,6 +114,16 @@ class Workers:
         connect = self.connect.func if isinstance(self.connect, partial) else self.connect
         return getattr(connect, "__name__", type(connect).__name__).strip("<>")
 
+    @property
+    def _time_limit_s(self) -> float:
+        return float(self.time_limit or (max(20, 5 * (self.timeout or 0)) if families(self.faults) else 5))
+
+    @property
+    def _refusals(self) -> tuple[Refusal, ...]:
+        return (
+            tuple(self.refusals) if isinstance(self.refusals, list | tuple | set) else (cast(Refusal, self.refusals),)
+        )
+
     def _check(self, kind: Kind) -> Summary:
         __tracebackhide__ = True
         try:
@@ -102,10 +131,12 @@ class Workers:
             promises = Promises(
                 self.timeout and float(self.timeout),
                 bool(self.checks_owner),
-                float(self.time_limit),
+                self._time_limit_s,
                 float(self.patience),
+                None if self.deadline is None else float(self.deadline),
             )
-            subject = Library(self.connect, kind, self._config(kind), promises)
+            recipe = Recipe(self.connect, self._refusals)
+            subject = Library(recipe, kind, self._config(kind), promises, self.processes, self.server)
             return _required_valid(Run(subject, Path(self.store), Quiet(), has_report=False).complete(BLOCKED_S))
         except Interrupted:
             raise KeyboardInterrupt from None
@@ -120,9 +151,11 @@ class Workers:
         return RunConfig(
             system=self._name,
             nodes=self.count,
-            backend="threads",
+            backend="processes" if self.processes else "threads",
             workload=kind.name,
-            time_limit_s=float(self.time_limit),
+            nemesis=families(self.faults),
+            interval_s=float(self.interval or 0),
+            time_limit_s=self._time_limit_s,
             concurrency=self.count,
             rate=0,
             op_timeout_s=float(self.patience),
@@ -133,9 +166,18 @@ class Workers:
     def _require_usable(self) -> None:
         if not callable(self.connect):
             raise UsageError(f"Workers got an object of {self._name}: give a class or function that makes one")
-        for name in ("time_limit", "patience", *(() if self.timeout is None else ("timeout",))):
-            if not isinstance(value := getattr(self, name), int | float) or not 0 < value < math.inf:
+        for name in ("time_limit", "patience", "timeout", "interval", "deadline"):
+            if ((value := getattr(self, name)) is None and name != "patience") or (name, value) == ("deadline", 0):
+                continue
+            if not isinstance(value, int | float) or not 0 < value < math.inf:
                 raise UsageError(f"{name}={value!r} is not possible: give a number of seconds above 0")
+        if not isinstance(self.processes, bool):
+            raise UsageError(f"processes={self.processes!r} is not possible: give True, and their number as count")
+        if not isinstance(self.faults, Sequence) or not all(isinstance(name, str) for name in self.faults):
+            raise UsageError(f'faults={self.faults!r} is not possible: give names such as "pause,kill", or "all"')
+        for each in self._refusals:
+            if not (issubclass(each, Exception) if isinstance(each, type) else isinstance(each, str) and each):
+                raise UsageError(f"{each!r} is no refusal: give classes of exceptions, or parts of their messages")
         if not isinstance(self.count, int) or self.count < 2:
             raise UsageError(f"count={self.count!r} is not possible: a race needs at least 2 workers")
         if threading.current_thread() is not threading.main_thread():
@@ -151,7 +193,8 @@ def _required_valid(result: Result) -> Summary:
     summary, history = result.summary, result.history
     if summary.interrupted:
         raise KeyboardInterrupt
-    doubts = [reason for reason in summary.reasons if reason not in stall_remarks(history)]  # a busy machine is usual
+    usual = [*stall_remarks(history), *(exception_remarks(history) if history.faults else ())]
+    doubts = [reason for reason in summary.reasons if reason not in usual]
     if summary.verdict == "valid" and not doubts:
         return summary
     report = f"report: {write_report(result.folder, history, summary)}"

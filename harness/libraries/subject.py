@@ -3,25 +3,34 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.config import RunConfig, RunRecord
-from kingslayer.errors import ContractError, describe
+from kingslayer.errors import ContractError, OpError, UsageError, describe
 from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
-from kingslayer.harness.libraries.client import Connect, FunctionClient
-from kingslayer.harness.libraries.criteria import Promises, criteria
-from kingslayer.harness.libraries.work import Board, Seated, Work
+from kingslayer.harness.libraries.client import FunctionClient, Shared
+from kingslayer.harness.libraries.crew import Crew, Seat
+from kingslayer.harness.libraries.criteria import criteria
+from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, worker_faults
+from kingslayer.harness.libraries.instance import CAMPAIGN, Recipe
+from kingslayer.harness.libraries.processes import forking
+from kingslayer.harness.libraries.promises import Promises
+from kingslayer.harness.libraries.work import Board, Seated, Work, newcomers
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.runner import Run, Started, Subject
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
+
+INTERVAL_MIN_S: Final = 1.0
 
 
 class Kind(NamedTuple):
@@ -36,62 +45,128 @@ class Kind(NamedTuple):
 CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("fail",))
 LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
 LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
+ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
 
 
+@dataclass
 class Library(Subject):
-    """Workers in this process, each with its own object of the user's class. Their seats take the place of nodes."""
+    """Workers, each with its own object of the user's class. Their seats take the place of nodes.
 
+    Args:
+        recipe: makes the objects.
+        checked: what the user asked to check.
+        config: its `nemesis` has the user's names of faults. Its `interval_s` is 0 if the user gave none.
+        promises: of the user.
+        in_processes: whether each worker has a process.
+        server: the address of the library's server; None if there is none.
+    """
+
+    recipe: Recipe
+    checked: Kind
+    config: RunConfig
+    promises: Promises
+    in_processes: bool = False
+    server: str | None = None
     kind = "library"
-
-    def __init__(self, connect: Connect, kind: Kind, config: RunConfig, promises: Promises) -> None:
-        self.config = config
-        self._connect, self._kind, self._promises = connect, kind, promises
-        self._board = Board(secrets.token_hex(3))
-        self._seats = [f"w{number + 1}" for number in range(config.concurrency)]
 
     def name(self) -> str:
         """Return the name of the class, and what is checked."""
-        return f"{self.config.system}-{self._kind.name}"
+        return f"{self.config.system}-{self.checked.name}"
 
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
-        """Find out which methods the class has."""
-        self._methods = await unless(run.stop, self._find_methods())
-        yield Started(dict.fromkeys(self._seats, "a worker"), settings=msgspec.structs.asdict(self._promises))
+        """Start the seats, find out which methods the class has, and plan the faults."""
+        names = [f"w{number + 1}" for number in range(self.config.concurrency)]
+        board = Board(secrets.token_hex(3))
+        async with AsyncExitStack() as stack:
+            crew = Crew(lambda: board.holder)
+            addresses = await self._reach_server(run, stack, crew, names)
+            forker = (
+                await stack.enter_async_context(forking(self.config.system, self.recipe)) if self.in_processes else None
+            )
+            crew.seat([Seat(name, addresses.get(name), self.recipe, forker) for name in names])
+            stack.push_async_callback(crew.close)
+            methods = self._accept(await unless(run.stop, self._find_methods(crew.workers[names[0]], board)))
+            self._plan(crew, methods)
+            await unless(run.stop, crew.prepare())
+            faults, expires = Faults(crew, self.schedule), bool(self.promises.tested_timeout_s)
+            self._shared = Shared(crew, board, faults, run.recorder, methods, expires)
+            yield Started(
+                dict.fromkeys(names, "a worker"),
+                faults if self.schedule.steps else None,
+                settings=msgspec.to_builtins(self.promises),
+            )
 
-    async def _find_methods(self) -> list[str]:
-        """Make one object before all others, and return its methods."""
-        kind, client = self._kind, self.client("w0")
+    async def _reach_server(self, run: Run, stack: AsyncExitStack, crew: Crew, names: Sequence[str]) -> dict[str, str]:
+        """Return the address that the workers of each seat get. What `stack` enters ends after the workers."""
+        return {} if self.server is None else dict.fromkeys(names, self.server)
+
+    async def _find_methods(self, seat: Seat, board: Board) -> Mapping[str, bool]:
+        """Make one object before all others. Return its methods, each with whether it is async."""
+        worker = await seat.take()
+        arguments = [board.new_name("w0"), *filter(None, [seat.address])]
         try:
-            await limited(self._promises.patience, client.open)
-            methods = [*filter(client.has, (*kind.required, *kind.optional))]
+            return await limited(self.promises.patience, worker.open, *arguments)
         except Exception as error:
-            what = error if isinstance(error, TookTooLong) else f"raised {describe(error)}"
-            raise ContractError(f"{self.config.system}(worker) {what}") from error
+            said = error.error if isinstance(error, OpError) else describe(error)
+            what = error if isinstance(error, TookTooLong) else f"raised {said}"
+            raise ContractError(f"{self._call_of_class} {what}") from error
         finally:
-            with suppress(TookTooLong):
-                await limited(END_S, client.close)
-        if missing := [name for name in kind.required if name not in methods]:
-            raise ContractError(f"{self.config.system}(worker) returned an object that lacks {', '.join(missing)}")
-        return methods
+            with suppress(TookTooLong, OpError):
+                await limited(END_S, worker.close)
+            seat.leave(worker)
+
+    @property
+    def _call_of_class(self) -> str:
+        return f"{self.config.system}(worker{'' if self.server is None else ', address'})"
+
+    def _accept(self, found: Mapping[str, bool]) -> dict[str, bool]:
+        """Decide whether the class elects by callbacks. Return the methods that the run will call.
+
+        Raises:
+            ContractError, UsageError: the class does not fit the check.
+        """
+        name, promises = self.config.system, self.promises
+        if self.checked is LEADER and CAMPAIGN in found and "leader" not in found:
+            if not (found[CAMPAIGN] or "close" in found or self.in_processes):
+                raise UsageError(f"nothing can end {name}.campaign in a thread: give processes=True, or add close()")
+            deadline_s = (promises.timeout or 0.0) if promises.deadline is None else promises.deadline
+            self.checked, self.promises = ELECTOR, replace(promises, deadline=deadline_s)
+        elif promises.deadline is not None:
+            raise UsageError("deadline is only for check_leader with a method campaign: give timeout")
+        kind = self.checked
+        if missing := [method for method in kind.required if method not in found]:
+            lacks = "leader or campaign" if kind is LEADER else ", ".join(missing)
+            raise ContractError(f"{self._call_of_class} returned an object that lacks {lacks}")
+        return {method: found[method] for method in (*kind.required, *kind.optional) if method in found}
+
+    def _plan(self, crew: Crew, methods: Mapping[str, bool]) -> None:
+        """Plan the faults, and tell the crew their times."""
+        promises, has_calls = self.promises, self.checked is not ELECTOR
+        known = worker_faults(self.in_processes, has_calls and any(methods.values()))
+        families = chosen(self.config.nemesis, known)
+        interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
+        self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s)
+        self.schedule = plan_faults(self.config, families, [*crew.workers], promises.loss_s)
+        crew.pause_s = min(promises.loss_s, interval_s)
+        crew.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
 
     def client(self, node: str) -> FunctionClient:
         """Return a new worker for a seat."""
-        return FunctionClient(self._connect, self._board, node)
+        return FunctionClient(self._shared, self._shared.crew.workers[node])
 
     def generator(self, run: Run) -> Generator:
         """Return the script of each seat."""
-        promises = self._promises
+        shared, seats = self._shared, [*self._shared.crew.workers]
         work = Work(
-            self._board,
-            self._methods,
+            shared.board,
+            shared.methods,
+            self.promises,
             now_s=lambda: run.recorder.now_ns() / 1e9,
-            time_limit_s=promises.time_limit,
-            wait_s=1.2 * promises.wait_s + 1,  # longer than the checker needs, which does not count stalls
-            timeout_s=promises.tested_timeout_s,
-            checks_owner=promises.checks_owner,
+            next_fault_s=shared.faults.next_s,
+            absent=newcomers(seats),
         )
-        return Seated(self._seats, partial(self._kind.steps, work))
+        return Seated(seats, partial(work.start, self.checked.steps))
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the checkers of exclusion and of progress."""

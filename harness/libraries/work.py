@@ -1,8 +1,13 @@
-"""What the workers do with a user's functions. They all ask at the same instants, so that they race."""
+"""What the workers do with a user's functions.
+
+Most of the time they ask at the same instants, so that they race, and each holder has a fate. In a rush, the winner
+gives back at once and asks again, so that rare races get their chance. Some workers start late, during a hold.
+"""
 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -11,22 +16,28 @@ from typing import Final
 
 from kingslayer.generator.base import Context, Generator, Source, Wait, fork
 from kingslayer.generator.script import Script, script
+from kingslayer.harness.libraries.promises import OVERLAP_S, Promises
 from kingslayer.op import Call
 
 ROUND_S: Final = 0.04
 """The time between two of these instants."""
 
-FATES: Final = {"well": 0.8, "dies": 0.06, "slow": 0.14}
-"""Where holds expire, the shares of what happens to a holder."""
-FIRST_FATES: Final = (*["well"] * 5, "dies", "slow")
-"""Those of the first holders, so that even a short run has each."""
+CYCLE_S: Final = 5.0
+RUSH_S: Final = 1.5
+"""Each cycle ends with a rush of this length."""
+RUSH_ROUND_S: Final = 0.005
 
-TIMEOUTS_MIN: Final = 4
-"""Workers let holds expire only in a run that lasts so many timeouts. A shorter one would do little but wait."""
+POLL_S: Final = 0.1
+"""How often an elector is asked what its callbacks have said."""
+
+FATES: Final = {"brief": 0.76, "any length": 0.04, "dies": 0.06, "slow": 0.14}
+"""The shares of what happens to a holder. Only where holds expire, it dies or is slow."""
+FIRST_FATES: Final = ("brief", "brief", "host", "brief", "brief", "dies", "slow", "host", "longest")
+"""Those of the first holders, so that even a short run has each. A host holds on until a newcomer has asked."""
 
 
 class Board:
-    """What the workers know of the tasks.
+    """What the workers know of each other and of the tasks.
 
     Args:
         run: a part of all names, so that they differ from those that earlier runs left in a database.
@@ -35,6 +46,8 @@ class Board:
         claims: how often each task was claimed.
         waiting: the tasks that must still be handed out.
         held: by seat, the task that was claimed last.
+        holder: the seat that got something last.
+        present: the seats whose first object has been made.
     """
 
     def __init__(self, run: str) -> None:
@@ -42,6 +55,8 @@ class Board:
         self.claims: dict[str, int] = {}
         self.waiting: set[str] = set()
         self.held: dict[str, str] = {}
+        self.holder: str | None = None
+        self.present: set[str] = set()
 
     def new_name(self, prefix: str) -> str:
         """Return a name for a worker or a task."""
@@ -51,55 +66,69 @@ class Board:
         """Note a claim."""
         self.claims[task] += 1
         self.waiting.discard(task)
-        self.held[seat] = task
+        self.held[seat], self.holder = task, seat
+
+
+def newcomers(seats: Sequence[str]) -> list[str]:
+    """Return the seats that start late."""
+    return [*seats[-max(1, 3 * len(seats) // 8) :]]
 
 
 @dataclass(slots=True)
 class Work:
     """The scripts of the workers. After a worker got something, its next call ends or renews that hold.
 
+    After the time limit and the last heal, workers only ask for the tasks that still wait, or until the holder changes.
+
     Attributes:
         board: shared with the clients.
         methods: those that the user's class has.
+        promises: of the user.
         now_s: returns the time since the start of the run.
-        time_limit_s: after this time, workers only ask for the tasks that still wait, or until the holder changes.
-        wait_s: how long they ask for these in vain.
-        timeout_s: after which a hold expires; None if no worker shall let that happen.
-        checks_owner: whether workers may give back what they have lost.
-        progress_s: the time of the last grant. A task counts when its first or second worker has finished with it.
+        next_fault_s: returns the start of the earliest fault that is not over; infinity if there is none.
+        absent: the newcomers that have not started yet.
     """
 
     board: Board
     methods: Collection[str]
+    promises: Promises
     now_s: Callable[[], float]
-    time_limit_s: float
-    wait_s: float
-    timeout_s: float | None
-    checks_owner: bool
-    progress_s: float = 0.0
-    _holder: str = ""
+    next_fault_s: Callable[[], float]
+    absent: list[str]
+    _progress_s: float = 0.0
+    _calm_s: float = -math.inf
     _is_handed_over: bool = False
+    _believed_s: dict[str, float] = field(default_factory=dict)
     _fates: Iterator[str] = field(default_factory=lambda: iter(FIRST_FATES))
+
+    def start(self, steps: Callable[[Work, str, Random], Script], seat: str, random: Random) -> Script:
+        """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
+        if self.now_s() < self._calm_s + self.promises.patience + 1:
+            self._progress_s = self.now_s()
+        return steps(self, seat, random)
 
     def claims(self, seat: str, random: Random) -> Script:
         """Submit tasks, claim them, and report on them."""
-        board = self.board
+        board, has_won = self.board, False
+        yield from self._arrive(seat)
         while self._running() or (board.waiting and self._patient()):
-            if self._running() and random.random() < 1 / (2 + len(board.waiting)):
+            if self._running() and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
                 yield from self._submit()
-            yield self._next_round_s()
-            if (yield Call("claim")) == "ok":
+            yield self._next_round_s(has_won)
+            if has_won := (yield Call("claim")) == "ok":
                 task = board.held[seat]
                 fails = "fail" in self.methods and random.random() < 0.2
                 yield from self._hold(Call("fail" if fails else "complete", task), random)
                 if board.claims[task] <= 2:  # a queue that hands out one task for ever must not prolong the run
-                    self.progress_s = self.now_s()
+                    self._progress_s = self.now_s()
 
     def lock(self, seat: str, random: Random) -> Script:
         """Acquire the lock and release it."""
+        has_won = False
+        yield from self._arrive(seat)
         while self._needs_grant():
-            yield self._next_round_s()
-            if (yield Call("acquire")) == "ok":
+            yield self._next_round_s(has_won)
+            if has_won := (yield Call("acquire")) == "ok":
                 is_last = self._granted(seat)
                 yield from self._hold(Call("release"), random)
                 if is_last:
@@ -108,23 +137,62 @@ class Work:
     def leader(self, seat: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
         ending = Call("resign" if "resign" in self.methods else "die")
+        timeout_s, has_won = self.promises.tested_timeout_s, False
+        yield from self._arrive(seat)
         while self._needs_grant():
-            yield self._next_round_s()
-            if (yield Call("lead")) != "ok":
+            yield self._next_round_s(has_won)
+            if not (has_won := (yield Call("lead")) == "ok"):
                 continue
             if self._granted(seat):
                 yield from self._hold(ending, random)
                 return
-            if self.timeout_s and self.now_s() < self.timeout_s:
-                yield 0.6 * self.timeout_s  # the first leader renews once, and then depends on that renewal
+            if timeout_s and self.now_s() < timeout_s:
+                yield 0.6 * timeout_s  # the first leader renews once, and then depends on that renewal
             elif random.random() < 0.4:
                 yield from self._hold(ending, random)
+
+    def elector(self, seat: str, random: Random) -> Script:
+        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies."""
+        since_s, is_last = None, False
+        while since_s is not None or self._needs_grant():
+            yield POLL_S - self.now_s() % POLL_S
+            if (yield Call("lead")) != "ok":
+                since_s = None
+                continue
+            self._believed_s[seat] = self.now_s()
+            if since_s is None:
+                since_s, is_last = self.now_s(), self._granted(seat)
+            if self._may_go(seat, since_s):
+                if "resign" in self.methods and random.random() < 0.5:
+                    yield Call("resign")
+                if not self._is_handed_over:
+                    yield Call("die")
+                if is_last:
+                    return
+                since_s, self._progress_s = None, self.now_s()
+
+    def _may_go(self, seat: str, since_s: float) -> bool:
+        """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""
+        now_s, timeout_s = self.now_s(), self.promises.timeout or 0
+        overlap_s = (self.promises.deadline or 0) + OVERLAP_S
+        if any(other != seat and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
+            return not self._running() and now_s > self._progress_s + 2 * overlap_s
+        if not self._running():
+            return True
+        return min(now_s - since_s, self.next_fault_s() - now_s) > 1.5 * timeout_s + OVERLAP_S / 2
+
+    def _arrive(self, seat: str) -> Script:
+        """Let a newcomer wait until a host invites it, at most for half of the run."""
+        while seat in self.absent:
+            if self.now_s() > self.promises.time_limit / 2:
+                self.absent.remove(seat)
+            yield ROUND_S
 
     def _granted(self, seat: str) -> bool:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         is_last = not self._running()
-        self._is_handed_over |= is_last and seat != self._holder
-        self._holder, self.progress_s = seat, self.now_s()
+        self._is_handed_over |= is_last and seat != self.board.holder
+        self.board.holder, self._progress_s = seat, self.now_s()
         return is_last
 
     def _submit(self) -> Script:
@@ -135,33 +203,65 @@ class Work:
 
     def _hold(self, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
+        if self._is_rush() and ending.f != "die":
+            yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
+            yield ending
+            return
+        timeout_s, longest_s = self.promises.tested_timeout_s, self.promises.longest_hold_s
         fate = next(self._fates, None) or random.choices([*FATES], [*FATES.values()])[0]
-        if self.timeout_s is None or not self._running() or fate == "well":
-            yield random.uniform(0, 2 * ROUND_S)
-        elif fate == "dies":
-            ending = Call("die", ending.key)
-            if self.board.claims.get(ending.key) == 1:
-                self.board.waiting.add(ending.key)
-        elif self.checks_owner:
-            ending = Call("fail", ending.key) if "fail" in self.methods else ending
-            yield self.timeout_s + random.uniform(0, 3 * ROUND_S)  # until the next holder is at work
-        else:
-            yield 0.8 * self.timeout_s
+        match fate if self._running() else "brief":
+            case "host" | "longest" if self.absent:
+                yield from self._host(longest_s, stays=fate == "longest")
+            case "longest" if not timeout_s:
+                yield longest_s
+            case "any length":
+                yield longest_s * 30 ** -random.random()
+            case "dies" if timeout_s:
+                ending = Call("die", ending.key)
+                if self.board.claims.get(ending.key) == 1:
+                    self.board.waiting.add(ending.key)
+            case "slow" if timeout_s and self.promises.checks_owner:
+                ending = Call("fail", ending.key) if "fail" in self.methods else ending
+                yield timeout_s + random.uniform(0, 3 * ROUND_S)  # until the next holder is at work
+            case "slow" if timeout_s:
+                yield 0.8 * timeout_s
+            case _:
+                yield random.uniform(0, 2 * ROUND_S)
         yield ending
         yield ROUND_S  # or the fastest worker would win every round
 
+    def _host(self, longest_s: float, stays: bool) -> Script:
+        """Invite a newcomer, and wait until it has had some rounds to ask."""
+        newcomer, until_s = self.absent.pop(), self.now_s() + longest_s
+        while (stays or newcomer not in self.board.present) and self.now_s() < until_s - 4 * ROUND_S:
+            yield ROUND_S
+        yield min(4 * ROUND_S, longest_s)
+
     def _running(self) -> bool:
-        return self.now_s() < self.time_limit_s
+        """Return whether the time limit or a heal is still to come."""
+        if self.next_fault_s() < math.inf:
+            self._calm_s = self.now_s()
+            return True
+        return self.now_s() < self.promises.time_limit
+
+    def _is_rush(self) -> bool:
+        """Return whether it is the time of a rush. A worker that waits in a call may get nothing until its end."""
+        length_s = min(RUSH_S, self.promises.patience / 3)
+        return self.now_s() % CYCLE_S > CYCLE_S - length_s and self._running()
 
     def _needs_grant(self) -> bool:
         """Return whether to go on asking. A new holder after the time limit shows that nothing is stuck."""
-        return not self._is_handed_over and self._patient()
+        return self._running() or (not self._is_handed_over and self._patient())
 
     def _patient(self) -> bool:
-        return self.now_s() < max(self.time_limit_s, self.progress_s) + self.wait_s
+        """Return whether to go on waiting. This is longer than the checker needs, which does not count stalls."""
+        since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
+        return self.now_s() < since_s + 1.2 * self.promises.wait_s + 1
 
-    def _next_round_s(self) -> float:
-        return ROUND_S - self.now_s() % ROUND_S
+    def _next_round_s(self, has_won: bool) -> float:
+        if not self._is_rush():
+            return ROUND_S - self.now_s() % ROUND_S
+        return 0.0 if has_won else RUSH_ROUND_S - self.now_s() % RUSH_ROUND_S
 
 
 @dataclass(frozen=True, slots=True)

@@ -157,7 +157,7 @@ def _problems(history: History, end: Op | None) -> list[str]:
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return what else a reader of the verdict should know of the run."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
-    return [*stall_remarks(history), *_exceptions(history), *_missed(history), *_growth(history), *cut_off]
+    return [*stall_remarks(history), *exception_remarks(history), *_missed(history), *_growth(history), *cut_off]
 
 
 def _is_whole(end: Op | None) -> bool:
@@ -216,7 +216,7 @@ def _lost(history: History) -> list[str]:
     return []
 
 
-def _exceptions(history: History) -> list[str]:
+def exception_remarks(history: History) -> list[str]:
     """Return a remark for each kind of unexpected exception: the outcome of the operation hides it."""
     return [
         f"the method {raised.during} raised {raised.error} (on {raised.node}; the report has the traceback)"

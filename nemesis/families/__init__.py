@@ -8,6 +8,7 @@ from pkgutil import iter_modules
 
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.workers import WORKER_FAMILIES
 from kingslayer.parts import PARTS
 
 FAMILIES: dict[str, Family] = {
@@ -18,13 +19,13 @@ FAMILIES: dict[str, Family] = {
 
 
 def family(name: str) -> Family:
-    """Return the family with this name.
+    """Return the family with this name. It may be one that only a library's workers can have.
 
     Raises:
         UsageError: there is no such family.
     """
     try:
-        return FAMILIES[name]
+        return WORKER_FAMILIES.get(name) or FAMILIES[name]
     except KeyError:
         raise UsageError(f"there is no nemesis {name!r}", f"choose from {', '.join(FAMILIES)}") from None
 

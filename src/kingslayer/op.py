@@ -50,6 +50,11 @@ READY = "ready"
 ENDED = "ended"
 """`f` of the events about a server that ended although the harness did not end it. Their process is `ended:<node>`."""
 
+GONE = "gone"
+"""`f` of the events about a library's worker that can do nothing any more: it was closed, or its process has ended. The
+value says when it was made, `born_ns`, and until when it certainly lived, `alive_ns`. Their process is
+`gone:<node>`."""
+
 GROWTH = "growth"
 """`f` of the events that say what keeps growing on an idle node, in bytes per second. Their process is
 `growth:<node>`."""
@@ -72,7 +77,7 @@ ANSWERS = ("read", "get", "dequeue", "pop", "drain", "generate", "poll")
 """Operations whose value is their answer."""
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
-_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GROWTH, STALL, LOG, EXCEPTION}
+_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION}
 
 
 def is_no_client(process: str, f: str) -> bool:

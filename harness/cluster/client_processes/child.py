@@ -15,18 +15,17 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from kingslayer.clusters.agent.processes import die_with
-from kingslayer.errors import (
-    ClientError,
-    ContractError,
-    Definite,
-    Indefinite,
-    NotLeader,
-    OpError,
-    describe,
-    is_unexpected,
-    traceback_of,
+from kingslayer.errors import Indefinite
+from kingslayer.harness.cluster.client_processes.frames import (
+    ALIVE,
+    Answer,
+    Ask,
+    Cancel,
+    Forget,
+    decode,
+    encode,
+    portable,
 )
-from kingslayer.harness.cluster.client_processes.frames import ALIVE, Answer, Ask, Cancel, Forget, decode, encode
 from kingslayer.harness.cluster.registry import make_system
 from kingslayer.harness.cluster.team_facets import facet_factory
 from kingslayer.harness.signals.hooks import contained
@@ -99,7 +98,7 @@ class _Child:
             self._say(Answer(ask.number, error=Indefinite("cancelled")))
             raise
         except Exception as error:  # the harness decides what it means
-            self._say(Answer(ask.number, error=_portable(error)))
+            self._say(Answer(ask.number, error=portable(error)))
 
     async def _call(self, ask: Ask) -> Any:
         """Return the result of a call. If the method yields values, send each as an answer of its own."""
@@ -119,19 +118,6 @@ class _Child:
 
     def _say(self, answer: Answer) -> None:
         self._writer.write(encode(answer))
-
-
-def _portable(error: Exception) -> Exception:
-    """Return an error that the harness can unpickle. A system's own subclass becomes a Definite or an Indefinite."""
-    if isinstance(error, ClientError | ContractError):
-        return error
-    if isinstance(error, NotLeader):
-        return NotLeader(error.error, leader=error.leader)
-    if isinstance(error, OpError):
-        return (Definite if isinstance(error, Definite) else Indefinite)(error.error, error.observed)
-    if is_unexpected(error):
-        return ClientError(describe(error), traceback_of(error))
-    return Indefinite(describe(error))
 
 
 async def _serve() -> None:

@@ -10,6 +10,18 @@ import pickle
 import struct
 from typing import Any, Final, NamedTuple
 
+from kingslayer.errors import (
+    ClientError,
+    ContractError,
+    Definite,
+    Indefinite,
+    NotLeader,
+    OpError,
+    describe,
+    is_unexpected,
+    traceback_of,
+)
+
 ALIVE: Final = 0
 """Number of a facet that every client process has. Its only method, `alive`, returns at once."""
 
@@ -60,3 +72,16 @@ async def decode(stream: asyncio.StreamReader) -> Any:
     """
     (length,) = _LENGTH.unpack(await stream.readexactly(_LENGTH.size))
     return pickle.loads(await stream.readexactly(length))  # noqa: S301 - our own process wrote it
+
+
+def portable(error: Exception) -> Exception:
+    """Return an error that the harness can unpickle. A system's own subclass becomes a Definite or an Indefinite."""
+    if isinstance(error, ClientError | ContractError):
+        return error
+    if isinstance(error, NotLeader):
+        return NotLeader(error.error, leader=error.leader)
+    if isinstance(error, OpError):
+        return (Definite if isinstance(error, Definite) else Indefinite)(error.error, error.observed)
+    if is_unexpected(error):
+        return ClientError(describe(error), traceback_of(error))
+    return Indefinite(describe(error))

@@ -33,6 +33,16 @@ LOST: Final = (
 _GONE: Final = "the client process has ended"
 
 
+def state_of(pid: int) -> str:
+    """Return the state of a process of this machine: running, paused or dead."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as file:
+            letter = file.read().rpartition(b")")[2].split()[0]
+    except OSError:
+        return "dead"
+    return {b"T": "paused", b"Z": "dead", b"X": "dead"}.get(letter, "running")
+
+
 class Host:
     """One client process.
 
@@ -114,12 +124,7 @@ class Host:
 
     def state(self) -> str:
         """Return the state of the process: running, paused or dead."""
-        try:
-            with open(f"/proc/{self.pid}/stat", "rb") as file:
-                letter = file.read().rpartition(b")")[2].split()[0]
-        except OSError:
-            return "dead"
-        return {b"T": "paused", b"Z": "dead", b"X": "dead"}.get(letter, "running")
+        return state_of(self.pid)
 
     async def lost(self) -> None:
         """Wait until the process ends by itself.

@@ -10,8 +10,7 @@ import pytest
 from kingslayer import Definite, NotLeader
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.config import RunConfig
-from kingslayer.harness.cluster.client_processes.child import _portable
-from kingslayer.harness.cluster.client_processes.frames import encode, pickle
+from kingslayer.harness.cluster.client_processes.frames import encode, pickle, portable
 from kingslayer.harness.run.routes import Route, Routes
 from kingslayer.nodes import node_named
 from kingslayer.op import Call
@@ -107,5 +106,5 @@ def test_a_leader_is_named_by_name_or_address(text):
 
 def test_a_refusal_crosses_from_a_client_process():
     """A NotLeader keeps its class and its leader on the way to the harness."""
-    arrived = pickle.loads(encode(_portable(NotLeader("no", leader="n2")))[4:])
+    arrived = pickle.loads(encode(portable(NotLeader("no", leader="n2")))[4:])
     assert (type(arrived), arrived.error, arrived.leader) == (NotLeader, "no", "n2")

@@ -1,0 +1,68 @@
+"""The checker that says what a run of a library's workers could not see."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from kingslayer.checkers.every_run.stats import op_table
+from kingslayer.checkers.locks.workers import name_of
+from kingslayer.history import NEVER_COMPLETES, History, Operation
+from kingslayer.verdict import Verdict
+
+TIMED_OUT: Final = "timed out"
+CALLS_MIN: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Outcomes:
+    """The calls had answers, and the faults took place.
+
+    Detects: nothing that is an anomaly. It remarks on a worker that hangs without a fault, and on a method of which
+    most outcomes are unknown. The verdict is unknown if faults were planned, and none could be injected.
+
+    Cannot detect: why a worker hangs.
+
+    Cost: O(n), and one pass over the faults for each call that timed out.
+
+    Why it is sound: it accuses nobody.
+
+    Args:
+        patience_s: how long a call may take.
+    """
+
+    patience_s: float
+    name = "outcomes"
+
+    def check(self, history: History) -> Verdict:
+        """Return the remarks as reasons."""
+        troubled = [each for each in history.operations() if each.completion and each.completion.error]
+        reasons = (*self._hangs(history, troubled), *_mostly_unknown(history, troubled))
+        if history.missed and not history.faults:
+            return Verdict(status="unknown", reasons=("none of the planned faults could be injected", *reasons))
+        return Verdict(status="valid", reasons=reasons)
+
+    def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+        for each in troubled:
+            assert each.completion is not None
+            error, end_ns = str(each.completion.error), each.completion.time
+            if error in (TIMED_OUT, f"no connection: {TIMED_OUT}") and not any(
+                fault.inject_ns <= end_ns and end_ns - self.patience_s * 1e9 <= (fault.end_ns or NEVER_COMPLETES)
+                for fault in history.faults
+            ):
+                what = each.invocation.f if error == TIMED_OUT else "the making of its object"
+                yield f"{name_of(each)} hangs: {what} did not end within the patience of {self.patience_s:g} s"
+                return
+
+
+def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+    for f, counts in op_table(history).items():
+        unknown = (each.completion for each in troubled if (each.invocation.f, each.outcome) == (f, "info"))
+        errors = Counter(completion.error for completion in unknown if completion and completion.error != TIMED_OUT)
+        if counts.invoke >= CALLS_MIN and 2 * errors.total() > counts.invoke:
+            yield (
+                f"{errors.total():,} of {counts.invoke:,} calls of {f} have an unknown outcome, mostly after "
+                f"{errors.most_common(1)[0][0]}: if the library refuses in this way, name it in refusals"
+            )

@@ -1,0 +1,45 @@
+"""What a history says of a library's workers: their names, and which of them are gone."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import msgspec
+
+from kingslayer.history import History, Operation
+from kingslayer.op import GONE
+
+
+def name_of(operation: Operation) -> str:
+    """Return who called an operation, for messages: "worker w3"."""
+    return f"worker {operation.invocation.node}" if operation.invocation.node else operation.who
+
+
+class Life(msgspec.Struct, frozen=True):
+    """A worker that can do nothing any more.
+
+    Attributes:
+        born_ns: when its object was made.
+        alive_ns: until when it certainly lived.
+        gone_ns: when it was known to be closed or dead.
+    """
+
+    born_ns: int
+    alive_ns: int
+    gone_ns: int = 0
+
+
+class Lives:
+    """The workers of a history that are gone."""
+
+    def __init__(self, history: History) -> None:
+        self._by_seat: dict[str | None, list[Life]] = defaultdict(list)
+        for event in history.non_client_events:
+            if event.f == GONE:
+                life = history.value(event, Life)
+                self._by_seat[event.node].append(Life(life.born_ns, life.alive_ns, event.time))
+
+    def of(self, operation: Operation) -> Life | None:
+        """Return the life of the worker that called an operation; None if that worker may still run."""
+        lives = self._by_seat.get(operation.invocation.node, ())
+        return next((life for life in lives if life.born_ns <= operation.begin_ns <= life.gone_ns), None)

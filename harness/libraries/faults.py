@@ -1,0 +1,128 @@
+"""The faults of a library's run: which families it has, their schedule, and the nemesis that follows it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from random import Random
+from typing import Any, Final, cast
+
+from msgspec.structs import replace
+
+from kingslayer.config import RunConfig, Schedule, Step
+from kingslayer.errors import Definite, UsageError
+from kingslayer.nemesis.nemesis import Nemesis
+from kingslayer.nemesis.schedule.language import ALL
+from kingslayer.nemesis.schedule.plan import Phase, plan
+from kingslayer.nemesis.targets import LEADER
+from kingslayer.nemesis.workers import WORKER_FAMILIES
+from kingslayer.op import HEAL, Call
+from kingslayer.protocols import Cluster
+
+GROUPS: Final[Mapping[str, Sequence[str]]] = {
+    "pause": ("pause-worker",),
+    "kill": ("kill-worker",),
+    "workers": tuple(WORKER_FAMILIES),
+}
+"""Names in `faults` that stand for those of several families that the run can have."""
+
+FIRST_POINT: Final = {"call": "take", "request": 2}
+"""Where the first fault of each family hits a worker: the most can go wrong there, and a run has few faults."""
+
+
+def worker_faults(in_processes: bool, is_async: bool) -> dict[str, str]:
+    """Return the families that hit workers, each with the reason why a run cannot have it, or with ""."""
+    return {
+        **dict.fromkeys(("pause-worker", "kill-worker"), "" if in_processes else "it needs processes=True"),
+        "cancel": "" if is_async else "it needs async methods that take and give something",
+    }
+
+
+def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
+    """Return the families that the names in `faults` stand for.
+
+    Args:
+        names: of families and groups.
+        known: all families, each with the reason why this run cannot have it, or with "".
+
+    Raises:
+        UsageError: a name is unknown, or the run can have none of its families.
+    """
+    found: list[str] = []
+    for name in names:
+        members = [*known] if name == ALL else GROUPS.get(name, [name])
+        if not known.keys() >= {*members}:
+            raise UsageError(f"there is no fault {name!r}: choose from {', '.join({ALL: '', **GROUPS, **known})}")
+        if all(known[each] for each in members):
+            reasons = {known[each]: each for each in reversed(members)}
+            why = "; ".join(
+                f"{each}: {reason}" if each != name else reason for reason, each in reversed(reasons.items())
+            )
+            raise UsageError(f"faults={name!r} is not possible here: {why}")
+        found += (each for each in members if not known[each])
+    return [*dict.fromkeys(found)]
+
+
+def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str], lasts_s: float) -> Schedule:
+    """Return the faults of a run, from its seed.
+
+    Args:
+        config: gives the seed, the time limit and the interval.
+        families: see `chosen`.
+        seats: the names of the workers.
+        lasts_s: each fault lasts at least so long if there is room, so that what its worker has can expire.
+
+    Raises:
+        UsageError: the time limit or the interval is too short.
+    """
+    random = Random(f"schedule-{config.seed}")  # noqa: S311 - reproducible, not secret
+    phase = Phase(0.0, config.time_limit_s, config.interval_s, dict.fromkeys(families, 1))
+    steps, seen = [], set[str]()
+    planned = plan([phase], (), seats, random).steps
+    for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
+        stop_s = max(step.stop_s, min(step.start_s + lasts_s, 0.1 * step.start_s + 0.9 * next_s))
+        steps.append(replace(step, stop_s=round(stop_s, 3), params=_aimed(step, step.kind not in seen, seats, random)))
+        seen.add(step.kind)
+    return Schedule(tuple(steps))
+
+
+def _aimed(step: Step, is_first: bool, seats: Sequence[str], random: Random) -> dict[str, Any]:
+    """Return the parameters of a step. The first fault of a family, and half of the others, hit the holder."""
+    if step.kind in WORKER_FAMILIES:
+        return dict(FIRST_POINT) if is_first else step.params
+    if "target" in step.params and (is_first or random.random() < 0.5):
+        return step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(seats)}
+    return step.params
+
+
+class Faults(Nemesis):
+    """A nemesis that tells the workers how far it is.
+
+    Args:
+        crew: has those members of a Cluster that the families of the schedule use.
+        schedule: that the run follows.
+
+    Attributes:
+        have_begun: whether a fault may have had an effect yet.
+    """
+
+    def __init__(self, crew: object, schedule: Schedule) -> None:
+        super().__init__(cast(Cluster, crew))
+        self.have_begun = False
+        self._left = {step.fault: step.start_s for step in schedule.steps}
+
+    def next_s(self) -> float:
+        """Return the planned start of the earliest fault that is not over; infinity after the last heal."""
+        return min(self._left.values(), default=math.inf)
+
+    async def invoke(self, call: Call) -> dict[str, Any]:
+        """See Nemesis.invoke."""
+        self.have_begun, is_over = True, call.f == HEAL
+        try:
+            return await super().invoke(call)
+        except Definite:
+            is_over = True
+            raise
+        finally:
+            if is_over:
+                self._left.pop(call.key, None)

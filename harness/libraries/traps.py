@@ -1,0 +1,132 @@
+"""Stops a user's call between two of its requests, so that a fault can hit it there."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import types
+from collections.abc import Awaitable, Callable, Generator
+from pathlib import Path
+from types import FrameType
+from typing import Any, Final, NamedTuple
+
+from kingslayer.errors import Indefinite
+
+REQUESTS: Final = frozenset(
+    {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "execute", "executemany", "commit"}
+    | {"open", "flock", "lockf", "fcntl", "link", "symlink", "unlink", "remove", "rename", "replace", "mkdir", "rmdir"}
+    | {"utime", "truncate", "ftruncate"}
+)
+"""Functions in C with these names may change what other processes see. In an async call, each wait is a request."""
+
+_QUERIES: Final = ("execute", "commit")
+"""Functions in Python with these names count too: a driver that is compiled as a whole shows nothing else."""
+
+_IN_MEMORY: Final = (str, bytes, bytearray, list, set, types.GeneratorType, types.CoroutineType)
+
+
+class Trap(NamedTuple):
+    """A point in one call.
+
+    Attributes:
+        request: the call stops before its request of this number.
+        reached: gets the place, such as "lock.py:120", and returns whether to cancel the call.
+    """
+
+    request: int
+    reached: Callable[[str], Awaitable[bool]]
+
+
+def call_plain(function: Callable[[], Any], request: int, stop: Callable[[str], object]) -> Any:
+    """Return the result of a plain function, and call `stop` with the place before its request of this number."""
+    left = request
+
+    def watch(frame: FrameType, event: str, called: Any) -> None:
+        nonlocal left
+        if event == "c_call":
+            left -= called.__name__ in REQUESTS and not isinstance(called.__self__, _IN_MEMORY)
+        elif event == "call":
+            left -= frame.f_code.co_name in _QUERIES
+        if not left:
+            sys.setprofile(before)
+            left = -1
+            stop(_place(frame))
+
+    before = sys.getprofile()
+    sys.setprofile(watch)
+    try:
+        return function()
+    finally:
+        sys.setprofile(before)
+
+
+async def call_async(call: Awaitable[Any], trap: Trap) -> Any:
+    """Return the result of an async call. It has a task of its own, so that only the call is cancelled.
+
+    Raises:
+        Indefinite: the trap has cancelled it.
+    """
+    cancelled_at: list[str] = []
+
+    async def ask(place: str) -> None:
+        if await trap.reached(place):
+            cancelled_at.append(place)
+            task.cancel()
+
+    async def gated() -> Any:
+        return await _gated(call, trap.request - 1, lambda: asyncio.create_task(ask(_place_of_wait(call))))
+
+    task = asyncio.create_task(gated())
+    try:
+        return await task
+    except asyncio.CancelledError:
+        if cancelled_at and not ((caller := asyncio.current_task()) and caller.cancelling()):
+            raise Indefinite(f"cancelled at {cancelled_at[0]}") from None
+        raise
+
+
+@types.coroutine
+def _gated(call: Awaitable[Any], waits: int, decide: Callable[[], asyncio.Task[None]]) -> Generator[Any, None, Any]:
+    """Await a call. At its wait of this number, start a decision, and let the call go on only after it."""
+    steps = call.__await__()
+    error: BaseException | None = None
+    while True:
+        try:
+            awaited = steps.send(None) if error is None else steps.throw(error)
+        except StopIteration as end:
+            return end.value
+        waits, error = waits - 1, None
+        decision = decide() if waits == 0 else None
+        try:
+            yield awaited
+        except BaseException as raised:
+            error = raised
+        if decision is not None and not decision.done():
+            try:
+                yield from asyncio.shield(decision)
+            except asyncio.CancelledError as cancellation:
+                error = cancellation
+
+
+def _place(frame: FrameType) -> str:
+    """Return the innermost line of a running call that is not in the standard library."""
+    while _is_standard(frame) and frame.f_back is not None:
+        frame = frame.f_back
+    return _line(frame)
+
+
+def _place_of_wait(call: object) -> str:
+    """Return the innermost line of a waiting call that is not in the standard library."""
+    place = "a wait"
+    while isinstance(call, types.CoroutineType) and call.cr_frame is not None:
+        place = place if _is_standard(call.cr_frame) else _line(call.cr_frame)
+        call = call.cr_await
+    return place
+
+
+def _is_standard(frame: FrameType) -> bool:
+    return frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
+
+
+def _line(frame: FrameType) -> str:
+    return f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno}"
