@@ -6,13 +6,15 @@ import itertools
 from collections.abc import Mapping, Sequence
 from random import Random
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
 from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.checkers.transactions.keyspace_records import COMPACT
 from kingslayer.errors import ContractError
+from kingslayer.facet_values import Committed, OldRange
 from kingslayer.facets import Compare, Delete, Keyspace, Part, Put, Range
 from kingslayer.generator import Generator, calls, retry
 from kingslayer.op import Call
@@ -25,26 +27,61 @@ MORTAL: Final = [f"m{number}" for number in range(3)]
 """Keys that are always put with a time to live. Such a key can vanish at any time, so a reader learns less from it."""
 TTL_S: Final = 2.0
 ALL: Final = Range("a", "z")
+OLD_READS: Final = ("no", "alone", "in-writes")
+"""The values of the option `old_reads`."""
+KEPT: Final = 40
+"""How many revisions a compaction leaves."""
+BACK_MAX: Final = 80
+AHEAD_MAX: Final = 5
+"""How far from the newest known revision a read may ask. So some ask for a compacted or a future one."""
+
+
+class Revisions(Keyspace, Protocol):
+    """Facet "revisions": a key space that keeps its past until it is compacted."""
+
+    async def commit_with(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
+        """Commit a transaction that also reads at old revisions. Return these reads with their entries, too.
+
+        Raises:
+            Definite: nothing was done, for example because a revision is compacted or does not exist yet.
+        """
+
+    async def compact(self, revision: int) -> None:
+        """Drop the revisions before this one."""
+
+
+class _Known:
+    """The newest revision that the clients of a run know."""
+
+    newest = 0
 
 
 class KeyspaceClient(FacetClient):
-    """Does the operation txn. It compares keys with the revisions that it has seen last."""
+    """Does the operations txn and compact. It compares keys with the revisions that it has seen last."""
 
-    _facet: Keyspace
+    _facet: Revisions  # a Keyspace will do without the option old_reads
 
-    def __init__(self, facet: Keyspace) -> None:
+    def __init__(self, facet: Keyspace, known: _Known | None = None) -> None:
         super().__init__(facet)
+        self._known = known or _Known()
         self._seen: dict[str, int] = {}
 
     async def invoke(self, call: Call) -> Any:
         """Do one transaction; return it with what it saw."""
+        if call.f == COMPACT:
+            await self._facet.compact(call.value)
+            return call.value
         if call.f != TXN:
             raise ContractError(f"a key space has no operation {call.f!r}")
+        parts = msgspec.convert(call.value, list[Part | OldRange])
         asked = [
             Compare(part.key, self._seen.get(part.key, 0)) if isinstance(part, Compare) else part
-            for part in msgspec.convert(call.value, list[Part])
+            for part in parts
+            if not isinstance(part, OldRange)
         ]
-        done = await self._facet.commit(asked)
+        old: Sequence[OldRange] = [part for part in parts if isinstance(part, OldRange)]
+        done, old = await self._facet.commit_with(asked, old) if old else (await self._facet.commit(asked), ())
+        self._known.newest = max(self._known.newest, done.revision)
         for part in done.parts:
             if isinstance(part, Put):
                 self._seen[part.key] = done.revision
@@ -52,27 +89,36 @@ class KeyspaceClient(FacetClient):
                 self._seen = {key: at for key, at in self._seen.items() if not part.first <= key < part.end}
                 if isinstance(part, Range):
                     self._seen |= {entry.key: entry.revision for entry in part.entries}
-        return msgspec.to_builtins(done)
+        return msgspec.to_builtins(done) | ({"old": msgspec.to_builtins(old)} if old else {})
 
 
 class KeyspaceWorkload:
-    """Ranges, puts, deletions, and changes on the condition that a key has not changed."""
+    """Ranges, puts, deletions, and changes on the condition that a key has not changed.
+
+    Args:
+        options: old_reads: "alone" adds compactions, and transactions that only read, at old revisions. "in-writes"
+            lets any transaction have such a read.
+    """
 
     name = "keyspace"
     summary = "transactions on ordered keys; the order of their revisions must explain what they saw"
     facets: Sequence[str] = ("keyspace",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"old_reads": OLD_READS})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._values = itertools.count(1)
+        self._known = _Known()
+        self._old_reads = options.get("old_reads", "no")
+        if self._old_reads != "no":
+            self.facets = ("revisions",)
 
     def client(self, facet: Keyspace) -> Client:
         """Return a client of one facet."""
-        return KeyspaceClient(facet)
+        return KeyspaceClient(facet, self._known)
 
     def generator(self) -> Generator:
         """Return transactions, without end."""
-        return calls(self._transaction)
+        return calls(self._transaction if self._old_reads == "no" else self._with_past)
 
     def final(self) -> Generator:
         """Read all keys."""
@@ -81,6 +127,17 @@ class KeyspaceWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Check the answers, and that transactions succeed in the end."""
         return (checker_for(self.name), Liveness((TXN,), STUCK_S))
+
+    def _with_past(self, random: Random) -> Call:
+        kind, newest = random.choices(("usual", "old", COMPACT), (68, 30, 2))[0], self._known.newest
+        if kind == COMPACT and newest > KEPT:
+            return Call(COMPACT, None, newest - KEPT)
+        if kind != "old":
+            return self._transaction(random)
+        keys = _some(random, Range, len(KEYS))
+        old = OldRange(keys.first, keys.end, max(1, newest + random.randint(-BACK_MAX, AHEAD_MAX)))
+        before = self._transaction(random) if self._old_reads == "in-writes" else _call()
+        return Call(TXN, None, [*before.value, msgspec.to_builtins(old)])
 
     def _transaction(self, random: Random) -> Call:
         kind = random.choices(("read", "put", "lease", "delete", "compare"), (40, 25, 5, 10, 20))[0]
@@ -97,7 +154,7 @@ class KeyspaceWorkload:
         return _call(Compare(key), change, _some(random, Range, len(KEYS)))
 
 
-def _some(random: Random, kind: type[Range | Delete], count_max: int) -> Part:
+def _some(random: Random, kind: type[Range | Delete], count_max: int) -> Range | Delete:
     """Return a part for some keys that follow each other."""
     names = [*KEYS, *MORTAL, ALL.end]
     first = random.randrange(len(names) - 1)

@@ -41,7 +41,8 @@ class Keyspace:
     """Strict serializability of ordered keys with one revision for all of them, as etcd has it.
 
     Each operation has a list of parts as its value, and a completion that is ok has a Committed; see facets.Keyspace.
-    There are no keys at first.
+    There are no keys at first. A transaction may also have OldRanges, which its completion has as "old". The operation
+    `compact` is ignored.
 
     Detects:
 
@@ -52,15 +53,16 @@ class Keyspace:
     - "broken comparison": a transaction succeeded, although a key had another revision than it demanded.
 
     Cannot detect: what only a transaction of unknown outcome shows, such as that it took effect by half; a key with a
-    time to live that ends too early.
+    time to live that ends too early; a wrong refusal of an old revision.
 
     Cost: O(n log n) for n transactions and keys in their ranges.
 
     Why it is sound: the service itself tells the order of the transactions. Each must have seen what the earlier ones
     had left. If some order explains a history, so does the order of the revisions, because a revision stands for one
-    state of all keys. A put of unknown outcome counts from the revision at which somebody saw it. A deletion of unknown
-    outcome, and the end of a time to live, can explain any key that is gone. The idea is that of Chronos (Online
-    Timestamp-based Transactional Isolation Checking, arXiv 2504.01477).
+    state of all keys. So an OldRange is a transaction at its revision, which is not bound to real time. A put of
+    unknown outcome counts from the revision at which somebody saw it. A deletion of unknown outcome, and the end of a
+    time to live, can explain any key that is gone. The idea is that of Chronos (Online Timestamp-based Transactional
+    Isolation Checking, arXiv 2504.01477).
     """
 
     model = "keyspace"
@@ -164,9 +166,9 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
         yield Finding(TWICE, summary, events_of(one, other))
 
     columns = history.columns
-    row = np.append(told.row, puts.row[puts.known :])
-    revision = np.append(told.revision, puts.revision[puts.known :])
-    writes = np.append(told.writes, np.ones(len(row) - len(told.row), np.bool_))
+    row = np.append(told.row[~told.is_old], puts.row[puts.known :])
+    revision = np.append(told.revision[~told.is_old], puts.revision[puts.known :])
+    writes = np.append(told.writes[~told.is_old], np.ones(len(puts.row) - puts.known, np.bool_))
     ended = np.flatnonzero(columns.outcome[row] == OK)
     ended = ended[np.argsort(columns.complete[row[ended]])]
     newest = np.maximum.accumulate(revision[ended])  # of the first transactions to end

@@ -14,27 +14,32 @@ from kingslayer.checkers._kernels.transactions import tell
 from kingslayer.checkers.transactions.records import Numbers
 from kingslayer.checkers.words import show
 from kingslayer.errors import HistoryError
-from kingslayer.facet_values import Committed, Delete, Part, Put
+from kingslayer.facet_values import Committed, Delete, OldRange, Part, Put, Range
 from kingslayer.history import INFO, OK, History
 from kingslayer.lines import events_at
 from kingslayer.op import freeze
+
+COMPACT: Final = "compact"
+"""The operation that drops old revisions. It changes no key."""
 
 IF, PUT, RANGE, DELETE = range(4)
 _KINDS: Final = {"if": IF, "put": PUT, "range": RANGE, "delete": DELETE}
 
 
 class Committals(NamedTuple):
-    """Transactions that took effect.
+    """Transactions that took effect. Each read at an old revision counts as a transaction of its own, after all others.
 
     Attributes:
         row: int64[n], of the operation in History.columns.
         revision: int64[n], of the key space after it.
         writes: bool[n], whether it changed a key.
+        is_old: bool[n], whether it is such a read.
     """
 
     row: Numbers
     revision: Numbers
     writes: NDArray[np.bool_]
+    is_old: NDArray[np.bool_]
 
 
 class Entries(NamedTuple):
@@ -74,21 +79,44 @@ class Told(NamedTuple):
     entries: Entries
 
 
+class _WithOld(msgspec.Struct):
+    """The answer of a transaction that has read at old revisions."""
+
+    old: Sequence[OldRange]
+
+
 def told_of(history: History) -> Told:
     """Return what the service told.
 
     Raises:
         HistoryError: a completion has no Committed.
     """
-    rows = np.flatnonzero(history.columns.outcome == OK)
+    rows = _transactions(history, OK)
     events = events_at(history.events, history.columns.complete[rows])
+    old = [
+        (at, read)
+        for at, event in enumerate(events)
+        if isinstance(event.value, dict) and "old" in event.value
+        for read in history.value(event, _WithOld).old
+    ]
+    reads = [Committed(read.revision, [Range(read.first, read.end, read.entries)]) for _, read in old]
+    rows = np.append(rows, rows[[at for at, _ in old]])
     try:
-        return _flat(rows, [event.value for event in events])
+        return _flat(rows, [event.value for event in events], reads)
     except (KeyError, TypeError, ValueError, OverflowError):  # this way is fast, but it does not say what is wrong
-        return _flat(rows, msgspec.to_builtins([history.value(event, Committed) for event in events]))
+        return _flat(rows, msgspec.to_builtins([history.value(event, Committed) for event in events]), reads)
 
 
-def _flat(rows: Numbers, answers: list[Any]) -> Told:
+def _transactions(history: History, outcome: int) -> Numbers:
+    """Return the rows of the transactions with an outcome."""
+    columns = history.columns
+    compactions = [code for code, f in enumerate(columns.fs) if f == COMPACT]
+    return np.flatnonzero((columns.outcome == outcome) & ~np.isin(columns.f, compactions))
+
+
+def _flat(rows: Numbers, answers: list[Any], old: list[Committed]) -> Told:
+    is_old = np.arange(len(rows)) >= len(answers)
+    answers = [*answers, *msgspec.json.decode(msgspec.json.encode(old))]
     told, parts_of, kinds, names, others, seen_by, keys, values, revisions = tell(answers, _KINDS, RANGE)
     of, kind, part, after, seen = (np.array(each, np.int64) for each in (parts_of, kinds, seen_by, told, revisions))
     if min(after.min(initial=0), seen.min(initial=0)) < 0:
@@ -97,7 +125,7 @@ def _flat(rows: Numbers, answers: list[Any]) -> Told:
     writes[of[kind == PUT]] = True
     writes[of[part[kind[part] == DELETE]]] = True
     entries = Entries(part, keys, values, seen)
-    return Told(Committals(rows, after, writes), answers, kind, names, others, of, entries)
+    return Told(Committals(rows, after, writes, is_old), answers, kind, names, others, of, entries)
 
 
 class Unknown:
@@ -113,8 +141,9 @@ class Unknown:
         self.puts: dict[tuple[str, Any], list[int]] = defaultdict(list)
         self.deletes: list[tuple[int, Delete]] = []
         self.mortal: set[str] = set()
-        rows = np.flatnonzero(history.columns.outcome == INFO)
-        asked = [history.value(event, list[Part]) for event in events_at(history.events, history.columns.invoke[rows])]
+        rows = _transactions(history, INFO)
+        events = events_at(history.events, history.columns.invoke[rows])
+        asked = [history.value(event, list[Part | OldRange]) for event in events]
         for row, parts in zip(rows.tolist(), asked, strict=True):
             for part in parts:
                 if isinstance(part, Delete):
@@ -137,4 +166,4 @@ class Unknown:
         return found[0] if found else None
 
 
-__all__ = ["DELETE", "IF", "PUT", "RANGE", "Committals", "Told", "Unknown", "told_of"]
+__all__ = ["COMPACT", "DELETE", "IF", "PUT", "RANGE", "Committals", "Told", "Unknown", "told_of"]

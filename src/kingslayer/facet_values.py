@@ -211,6 +211,15 @@ Part = Compare | Put | Range | Delete
 """What a transaction on a key space consists of."""
 
 
+class OldRange(msgspec.Struct, frozen=True, array_like=True, tag="old"):
+    """Read all keys from `first` on and before `end` as they were at a revision. The answer has them as entries."""
+
+    first: str
+    end: str
+    revision: Revision
+    entries: Sequence[Entry] = ()
+
+
 class Committed(msgspec.Struct, frozen=True):
     """A transaction on a key space that took effect.
 

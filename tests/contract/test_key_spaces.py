@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import pytest
 
 from kingslayer.errors import Definite
+from kingslayer.facet_values import OldRange
 from kingslayer.facets import Compare, Delete, Entry, Put, Range
 from kingslayer.protocols import System
 from tests.contract.local_node import LocalNode, opened
@@ -41,6 +43,29 @@ def test_a_transaction_sees_and_changes_keys_at_one_revision(served: tuple[Syste
             seen = await one.commit([Delete("", first), Range(first, end)])
             assert seen.revision == after.revision
             assert [*seen.parts[1].entries] == both[1:]
+
+    asyncio.run(main())
+
+
+def test_etcd_reads_old_revisions_until_they_are_compacted(etcd: LocalNode, key: str) -> None:
+    """A refusal is definite. After the compaction, a digest still tells two states apart, and can go back to one."""
+    system: Any = REGISTERS["etcd"].system()
+
+    async def main() -> None:
+        async with opened(system, etcd, "revisions") as (facet,):
+            first, second = [(await facet.commit([Put(key, value)])).revision for value in (1, 2)]
+            old = OldRange(key, f"{key}!", first)
+            done, (seen,) = await facet.commit_with([Range(key, f"{key}!")], [old])
+            assert [*done.parts[0].entries, *seen.entries] == [Entry(key, 2, second), Entry(key, 1, first)]
+            await facet.compact(second)
+            for revision in (first, 1 << 40):
+                with pytest.raises(Definite, match="required revision"):
+                    await facet.commit_with([Put(key, 3)], [OldRange(key, f"{key}!", revision)])
+            await facet.commit([Put(key, 4)])
+            before = await system.digest(etcd, None)
+            await facet.commit([Put(key, 5)])
+            assert await system.digest(etcd, before.at) == before
+            assert (await system.digest(etcd, None)).digest != before.digest
 
     asyncio.run(main())
 

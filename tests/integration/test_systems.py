@@ -225,6 +225,7 @@ NODES: Final = ("--nodes", "3", "--nemesis")
 LEASE: Final = ("--workload", "lease", *NODES, "partition,kill")
 ELECTION: Final = ("--workload", "election", "--option", "ttl_s=1", *NODES, "partition,kill")
 WATCH: Final = ("--workload", "watch", *NODES)
+KEYSPACE: Final = ("--workload", "keyspace", "--option")
 FAULT: Final = "fault.toml"
 LAGGING: Final = """kind = "packets"
 at = 1
@@ -246,6 +247,8 @@ WHOLE: Final = (
     Whole("redis", "docker", (*NODES, FAULT), "invalid", ALL_KILLED, limit_s=5),
     Whole("consul", "netns", (*NODES, "partition,kill")),
     Whole("consul", "netns", ELECTION, ok=20),
+    Whole("etcd:3.5.30", "netns", (*KEYSPACE, "old_reads=alone", *NODES, "kill"), long=True),
+    Whole("etcd:3.5.30", "netns", (*KEYSPACE, "old_reads=in-writes", *NODES, "pause"), "invalid", long=True),
     Whole("kubernetes", "docker", (*NODES, "partition,kill"), limit_s=12, interval_s=5, long=True),
     Whole("kubernetes", "netns", (*NODES, FAULT, "--reads", "any"), "invalid", LAGGING, limit_s=5, long=True),
     Whole("kubernetes", "netns", ELECTION, ok=20, limit_s=12, interval_s=5, long=True),

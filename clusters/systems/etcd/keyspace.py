@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from kingslayer.clusters.systems.etcd.leases import LeasedConnection
 from kingslayer.clusters.systems.etcd.wire import kv
 from kingslayer.errors import Definite
+from kingslayer.facet_values import OldRange
 from kingslayer.facets import Committed, Compare, Delete, Entry, Part, Put, Range
 
 PREFIX: Final = "keyspace/"
@@ -21,15 +22,19 @@ class EtcdKeyspace(LeasedConnection):
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
         """Do all parts in one request. A key with a time to live gets a lease of its own before."""
+        return (await self._transact(parts, ()))[0]
+
+    async def _transact(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
         compares = [kv.unchanged(_name(part.key), part.revision) for part in parts if isinstance(part, Compare)]
-        request = kv.txn_request(compares, [await self._wire(part) for part in parts if not isinstance(part, Compare)])
+        then = [await self._wire(part) for part in parts if not isinstance(part, Compare)]
+        then += [kv.get_range(_name(each.first), _name(each.end), revision=each.revision) for each in old]
         send = self.effect if any(isinstance(part, Put | Delete) for part in parts) else self.look
-        reply = kv.txn_reply(await send(kv.TXN, request))
+        reply = kv.txn_reply(await send(kv.TXN, kv.txn_request(compares, then)))
         if not reply.succeeded:
             raise Definite("a key has another revision")
         seen = map(_entries, reply.seen)
         answers = [replace(part, entries=next(seen)) if isinstance(part, Range | Delete) else part for part in parts]
-        return Committed(reply.revision, answers)
+        return Committed(reply.revision, answers), [replace(each, entries=next(seen)) for each in old]
 
     async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
         """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit.

@@ -59,6 +59,12 @@ DEFINITE: Final = (
         "etcd looks for the lease when it applies the put, before it writes anything, and it applies each request once",
     ),
     Refusal(
+        "OUT_OF_RANGE",
+        "etcdserver: mvcc: required revision",
+        "the member that answers checks a compacted or future revision before it writes anything; if other members "
+        "apply the request all the same, they have diverged",
+    ),
+    Refusal(
         "UNAVAILABLE",
         "etcdserver: unhealthy cluster",
         "mayAddMember and mayRemoveMember return it before the change is proposed",

@@ -10,10 +10,11 @@ import msgspec
 
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd.admin import ACTIONS
+from kingslayer.clusters.systems.etcd.digests import digest_of
 from kingslayer.clusters.systems.etcd.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.etcd.member_changes import PEER_PORT, MemberChanges, members_of
 from kingslayer.clusters.systems.shared.choices import numbers
-from kingslayer.clusters.systems.shared.http import download, get
+from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import DATA
 from kingslayer.clusters.systems.shared.server import SETTINGS
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
@@ -57,18 +58,6 @@ class _Vars(msgspec.Struct):
     raft: _RaftStatus | None = msgspec.field(name="raft.status", default=None)
 
 
-class _Header(msgspec.Struct):
-    revision: str = "0"
-
-
-class _Hash(msgspec.Struct):
-    """The hash of the key-value store, as the maintenance API returns it in JSON."""
-
-    header: _Header
-    hash: int = 0
-    compact_revision: str = "0"
-
-
 class _Health(msgspec.Struct):
     health: str = ""
 
@@ -109,6 +98,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         "membership": "EtcdMembership",
         "transactions": "EtcdTransactions",
         "keyspace": "EtcdKeyspace",
+        "revisions": "EtcdRevisions",
     }
     port = CLIENT_PORT
     extra = "etcd"
@@ -180,20 +170,8 @@ class Etcd(MemberChanges, UpgradeSystem):
         return str(msgspec.json.decode(reply)["etcdserver"])
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
-        """Ask for the hash of all keys at a revision.
-
-        Raises:
-            OSError: the node does not have that revision, or its version is too old to tell; or it has compacted: after
-                that, equal nodes may have different hashes (etcd issue 18337).
-            OpError: it does not answer.
-        """
-        wanted = 0 if at is None else at["revision"]
-        body = msgspec.json.encode({"revision": str(wanted)})
-        reply = await download(self.address(node), "POST", "/v3/maintenance/hashkv", body)  # "hash" takes no revision
-        found = msgspec.json.decode(reply, type=_Hash)
-        if int(found.compact_revision) > 0:
-            raise OSError(f"{node.name}: compacted at revision {found.compact_revision}, so its hash proves nothing")
-        return NodeDigest(at={"revision": wanted or int(found.header.revision)}, digest=f"{found.hash:08x}")
+        """See HasDigest."""
+        return await digest_of(self.address(node), at)
 
     def command(self, node: Node, members: Mapping[str, str], token: str = "") -> list[str]:
         """See MemberChanges. etcd ignores the initial-* flags once the member has data."""

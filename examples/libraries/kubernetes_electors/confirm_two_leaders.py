@@ -64,6 +64,7 @@ async def main():
 
     port = (await asyncio.start_server(relay, "127.0.0.1", 0)).sockets[0].getsockname()[1]
     relayed.host, relayed.tls_server_name = f"https://127.0.0.1:{port}", direct.tls_server_name or server.hostname
+    relayed.refresh_api_key_hook = None  # it would set the host back
     tasks.append(asyncio.create_task(campaign("A", relayed)))
     async with asyncio.timeout(30):
         while "A started" not in events:

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.checkers.transactions.keyspace import Keyspace
+from kingslayer.facet_values import OldRange
 from kingslayer.facets import Committed, Compare, Delete, Entry, Part, Put, Range
 from kingslayer.history import History
 from kingslayer.op import Op
@@ -27,6 +28,7 @@ class Tried(NamedTuple):
         revision: that the service told.
         begin, end: places of its events.
         outcome: ok, fail or info.
+        old: its reads at old revisions, with their answers.
     """
 
     parts: Sequence[Part]
@@ -34,6 +36,7 @@ class Tried(NamedTuple):
     begin: int
     end: int
     outcome: str = "ok"
+    old: Sequence[OldRange] = ()
 
 
 def carried_out(parts: Sequence[Part], state: State, revision: int) -> tuple[Sequence[Part], State]:
@@ -60,6 +63,7 @@ def small_history(random: Random) -> list[Tried]:
     moments = sorted(chain(range(count), range(count)), key=lambda each: each + random.uniform(0, 2))
     states: list[State] = [{}]
     revision, tried = 0, []
+    past: dict[int, State] = {}
     for number in range(count):
         parts = [_part(random, 10 * number)]
         if random.random() < 0.5 and not isinstance(parts[0], Put | Delete):
@@ -73,8 +77,18 @@ def small_history(random: Random) -> list[Tried]:
             states.append(after)
         told = revision if random.random() < 0.95 else max(1, revision + random.choice((-1, 1)))
         begin, end = (place for place, each in enumerate(moments) if each == number)
-        tried.append(Tried(answers if outcome == "ok" else parts, told, begin, end, outcome))
+        old = [_old_range(random, past)] if past and number == count - 1 and random.random() < 0.5 else []
+        tried.append(Tried(answers if outcome == "ok" else parts, told, begin, end, outcome, old))
+        if revision:
+            past[revision] = states[-1]
     return sorted(tried, key=lambda each: each.begin)
+
+
+def _old_range(random: Random, past: Mapping[int, State]) -> OldRange:
+    """Return a read at a revision. A few see the keys of another one."""
+    revision = random.choice([*past])
+    state = past[revision] if random.random() < 0.8 else random.choice([*past.values()])
+    return OldRange("a", "z", revision, [state[key] for key in sorted(state)])
 
 
 def _part(random: Random, value: int) -> Part:
@@ -89,9 +103,11 @@ def history_of(tried: Sequence[Tried]) -> History:
     events = {}
     for number, each in enumerate(tried):
         asked = [replace(part, entries=()) if isinstance(part, Range | Delete) else part for part in each.parts]
-        value = msgspec.to_builtins(asked)
+        value = msgspec.to_builtins([*asked, *(replace(read, entries=()) for read in each.old)])
         events[each.begin] = Op(each.begin, each.begin, number, "invoke", "txn", value=value)
         answer = msgspec.to_builtins(Committed(each.revision, each.parts)) if each.outcome == "ok" else value
+        if each.old and each.outcome == "ok":
+            answer["old"] = msgspec.to_builtins(each.old)
         events[each.end] = Op(each.end, each.end, number, each.outcome, "txn", value=answer)  # type: ignore[arg-type]
     return History([events[place] for place in sorted(events)])
 
@@ -100,6 +116,12 @@ def allows(tried: Sequence[Tried]) -> bool:
     """Return whether some order explains the answers and the revisions."""
     unknown = [each for each in tried if each.outcome == "info"]
     certain = [each for each in tried if each.outcome == "ok"]
+    at_any_time = [
+        Tried([Range(read.first, read.end, read.entries)], read.revision, -1, 2 * len(tried))
+        for each in certain
+        for read in each.old
+    ]
+    certain += at_any_time
     top = max((each.revision for each in certain), default=0) + 1
     return any(
         _in_real_time(order) and _explains(order, 0, {}, top)

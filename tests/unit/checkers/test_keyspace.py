@@ -8,6 +8,7 @@ import pytest
 
 from kingslayer.checkers.transactions.keyspace import Keyspace
 from kingslayer.errors import HistoryError
+from kingslayer.facet_values import OldRange
 from kingslayer.facets import Compare, Delete, Entry, Part, Put, Range
 from kingslayer.history import History
 from kingslayer.op import Op
@@ -54,6 +55,19 @@ def test_each_anomaly_beside_its_nearest_valid_twin(kind: str, bad: list[Step], 
     """The name tells what is wrong."""
     assert kinds(*bad) == [kind]
     assert kinds(*good) == []
+
+
+@pytest.mark.parametrize(
+    ("revision", "saw", "found"),
+    [(1, [1], []), (2, [2], []), (1, [2], ["inconsistent snapshot"]), (1, [], ["inconsistent snapshot"])],
+)
+def test_a_read_at_an_old_revision_sees_the_keys_of_that_one(revision: int, saw: list[int], found: list[str]) -> None:
+    """It is not stale, although newer revisions were known before. A compaction is no transaction."""
+    old = OldRange("a", "z", revision, [Entry("a", each, each) for each in saw])
+    tried = [Tried(PUT[1], 1, 0, 1), Tried(AGAIN[1], 2, 2, 3), Tried([Put("b", 1)], 3, 4, 5, old=[old])]
+    compaction = [Op(6, 6, 9, "invoke", "compact", value=1), Op(7, 7, 9, "ok", "compact", value=1)]
+    verdict = Keyspace().check(History([*history_of(tried).events, *compaction]))
+    assert [anomaly.kind for anomaly in verdict.anomalies] == found
 
 
 @pytest.mark.parametrize(

@@ -146,9 +146,10 @@ def delete(key: bytes) -> bytes:
     return field(3, delete_request(key))
 
 
-def get_range(first: bytes, end: bytes, limit: int = 0) -> bytes:
-    """Operation: read the keys from `first` on and before `end`: all of them, or the first `limit`."""
-    return field(1, field(1, first) + field(2, end) + (field(3, limit) if limit else b""))
+def get_range(first: bytes, end: bytes, limit: int = 0, revision: int = 0) -> bytes:
+    """Operation: read the keys from `first` on and before `end`: all or the first `limit`, now or at a revision."""
+    then = field(4, revision) if revision else b""
+    return field(1, field(1, first) + field(2, end) + (field(3, limit) if limit else b"") + then)
 
 
 def delete_range(first: bytes, end: bytes) -> bytes:

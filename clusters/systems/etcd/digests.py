@@ -1,0 +1,62 @@
+"""Checksums of the data of one member of etcd, through its JSON gateway; see HasDigest."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.clusters.systems.shared.http import download
+from kingslayer.protocols import NodeDigest
+
+_ALL_KEYS: Final = {"key": "AA==", "range_end": "AA=="}
+
+
+class _Header(msgspec.Struct):
+    revision: str = "0"
+
+
+class _Hash(msgspec.Struct):
+    """The hash of the key-value store, as the maintenance API returns it."""
+
+    header: _Header
+    hash: int = 0
+    compact_revision: str = "0"
+
+
+class _KeyValue(msgspec.Struct):
+    key: str
+    value: str = ""
+    create_revision: str = "0"
+    mod_revision: str = "0"
+    version: str = "0"
+    lease: str = "0"
+
+
+class _Range(msgspec.Struct):
+    header: _Header
+    kvs: list[_KeyValue] = []
+
+
+async def digest_of(address: str, at: Any) -> NodeDigest:
+    """Return etcd's hash of all changes up to a revision; after a compaction, a hash of the keys at that revision.
+
+    After a compaction, equal members may have different hashes of their changes (etcd issue 18337). The two kinds of
+    digests have different `at`, so they are never compared with each other.
+
+    Raises:
+        OSError: the member does not have that revision, or its version is too old to tell.
+        OpError: it does not answer.
+    """
+    wanted = 0 if at is None else at["revision"]
+    if at is None or "compacted" not in at:
+        body = msgspec.json.encode({"revision": str(wanted)})
+        reply = await download(address, "POST", "/v3/maintenance/hashkv", body)  # "hash" takes no revision
+        found = msgspec.json.decode(reply, type=_Hash)
+        if int(found.compact_revision) <= 0:
+            return NodeDigest({"revision": wanted or int(found.header.revision)}, f"{found.hash:08x}")
+    body = msgspec.json.encode(_ALL_KEYS | {"revision": str(wanted), "serializable": True})
+    keys = msgspec.json.decode(await download(address, "POST", "/v3/kv/range", body), type=_Range)
+    digest = hashlib.sha256(msgspec.json.encode(keys.kvs)).hexdigest()[:8]
+    return NodeDigest({"revision": wanted or int(keys.header.revision), "compacted": True}, digest)
