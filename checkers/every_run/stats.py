@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import islice
-from typing import Final, SupportsInt
+from typing import Any, Final, SupportsInt
 
 import numpy as np
 
 from kingslayer.history import FAIL, OK, History
-from kingslayer.op import GIVES, INITIAL
+from kingslayer.op import GIVES, INITIAL, freeze
 from kingslayer.verdict import OpCounts, Verdict
 
 OK_MIN: Final = 10
+_READS: Final = ("r", "read", "get")
 _WRITES: Final = ("w", "write", "append", "put", "delete", "send")
 ERRORS_MAX: Final = 10_000
 """So many operations are searched for the most frequent error."""
@@ -47,7 +49,31 @@ def unread(history: History) -> str:
     first = next((row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None)
     if first is not None and columns.invoke[first] > columns.complete[last]:
         return "every read had ended before the first write began: nothing is known of what became of the values"
+    if first is not None and _reads_only_other_keys(history):
+        return "no key was read after a write to it: nothing is known of what became of the values"
     return ""
+
+
+def _reads_only_other_keys(history: History) -> bool:
+    """Return whether all that succeeded is plain reads and writes, and no read can have seen a write to its key."""
+    columns = history.columns
+    first_write: dict[Any, int] = {}
+    last_read: dict[Any, int] = {}
+    for row in np.flatnonzero((columns.outcome != FAIL) & (columns.process != INITIAL)).tolist():
+        asked = history.operation(row).invocation
+        for part in asked.value if asked.f == "txn" and isinstance(asked.value, list) else [[asked.f, None]]:
+            if not isinstance(part, list | tuple) or len(part) < 2:
+                return False
+            f, key = str(part[0]).lstrip(":"), freeze([asked.key, part[1]])
+            if f in _WRITES or f in GIVES:
+                first_write.setdefault(key, columns.invoke[row])
+            elif f not in _READS or (asked.key is None and part[1] is None):
+                return False
+            elif columns.outcome[row] == OK:
+                last_read[key] = max(last_read.get(key, -1), columns.complete[row])
+            if first_write.get(key, math.inf) < last_read.get(key, -1):
+                return False
+    return True
 
 
 def _writes(history: History, row: SupportsInt) -> list[bool]:

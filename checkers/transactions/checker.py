@@ -164,7 +164,8 @@ class RwRegister(ListAppend):
     Why it is sound: like ListAppend. If a transaction read one value and then wrote another one, the second version
     came later: otherwise the two transactions would depend on each other. At read-uncommitted, which allows that, this
     order is part of what the level means here, as with Elle's `wfr-keys?`. In Adya's model, a transaction sees its own
-    writes. So another one's version between two of its writes is a write cycle.
+    writes. So another one's version between two of its writes is a write cycle. That rule is not applied if the history
+    shows that the store buffers writes until the commit.
     """
 
     model = "rw-register"

@@ -131,13 +131,24 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
 def _order_by_reads(table: _Table, facts: Facts, visit: Numbers, reads: Numbers) -> None:
     """Add the order of writes that follows from reads of a committed version before the reader's last write.
 
-    That version came before this write. If the reader had written the key before, the version had replaced that write.
+    That version came before this write. If the reader had written the key before, the version had replaced that write,
+    unless the store keeps a transaction's writes from it until the commit.
     """
     writer, reader, key = table.writer[table.version[reads]], table.number[reads], table.key[reads]
     facts.graph.add(writer, reader, Edge.WW, key)
-    last_write = np.maximum.accumulate(np.where(table.is_read, -1, np.arange(len(visit))))[reads]
-    is_between = (last_write >= 0) & (visit[last_write] == visit[reads])
-    facts.graph.add(reader[is_between], writer[is_between], Edge.WW, key[is_between])
+    last_write = np.maximum.accumulate(np.where(table.is_read, -1, np.arange(len(visit))))
+    follows_own = table.is_read & (last_write >= 0) & (visit[last_write] == visit)
+    is_between = follows_own[reads]
+    if is_between.any() and not _hides_own_writes(table, facts, np.flatnonzero(follows_own)):
+        facts.graph.add(reader[is_between], writer[is_between], Edge.WW, key[is_between])
+
+
+def _hides_own_writes(table: _Table, facts: Facts, reads: Numbers) -> bool:
+    """Return whether none of the reads that follow an own write saw it, and one saw what was there before it."""
+    version, reader = table.version[reads], table.number[reads]
+    writer = table.writer[version]
+    is_older = table.is_initial[version] | ((writer >= 0) & (facts.end[writer] < facts.begin[reader]))
+    return bool(is_older.any() and not (writer == reader).any())
 
 
 def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbers, level: Level) -> Numbers:

@@ -17,12 +17,14 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from kingslayer.errors import HarnessError, UsageError
-from kingslayer.limits import SETTINGS_BYTES_MAX, size_in_words
+from kingslayer.limits import EVENT_BYTES_MAX, SETTINGS_BYTES_MAX, size_in_words
 
 STANDARD_INPUT: Final = Path("-")
 
 _CHUNK_BYTES: Final = 1 << 22
 _HEAD_BYTES: Final = 64
+_BREAKS: Final = (b"\n", b"\r", b"{")  # each event has one of them
+_LIMITS: Final = "docs/reference.md lists the limits"
 _COMPRESSED: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ\0": "lzma"}  # modules of the standard library
 _NOT_TEXT: Final = {
     b"PK\x03\x04": "a zip archive or a workbook: unpack it, or save the table as CSV",
@@ -118,7 +120,7 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
     except io.UnsupportedOperation:
         size = 0
     chunks: list[bytes] = []
-    total = 0
+    total = unbroken = 0
     while max(size, total) <= bytes_max:
         if not (chunk := file.read(max(size - total, _CHUNK_BYTES))):
             return b"".join(chunks)
@@ -126,7 +128,10 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
         total += len(chunk)
         if not total % _CHUNK_BYTES and chunk.count(0) == len(chunk):  # such as /dev/zero, or a compressed hole
             raise _Refused(f"not text: it has {size_in_words(len(chunk))} of zero bytes", "is this the right file?")
-    raise _Refused(f"larger than the limit of {size_in_words(bytes_max)}", "docs/reference.md lists the limits")
+        unbroken = 0 if size or any(mark in chunk for mark in _BREAKS) else unbroken + len(chunk)
+        if unbroken > EVENT_BYTES_MAX:  # a stream that may never end
+            raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
+    raise _Refused(f"larger than the limit of {size_in_words(bytes_max)}", _LIMITS)
 
 
 def _decompressed(data: bytes, bytes_max: int) -> bytes:

@@ -144,6 +144,14 @@ def test_a_foreign_version_between_two_writes_is_a_write_cycle(level: str) -> No
         assert [anomaly.kind for anomaly in RwRegister(level).check(each(parts, [["w", "x", 6]])).anomalies] == kinds
 
 
+def test_a_store_that_buffers_writes_has_no_write_cycle() -> None:
+    """Its transactions never see their own writes. One that does shows that the store is of the other kind."""
+    between = [[["w", "x", 7], ["r", "x", 6], ["w", "x", 8]], [["w", "x", 6]], [["w", "y", 1], ["r", "y", None]]]
+    checker = RwRegister("read-committed")
+    assert checker.check(each(*between)).status == "valid"
+    assert checker.check(each(*between, [["w", "z", 1], ["r", "z", 1]])).status == "invalid"
+
+
 def test_elements_of_any_kind() -> None:
     """Elements can be lists, and true is not 1."""
     appends: list[list[Any]] = [["append", "x", [1]], ["append", "x", True], ["append", "x", 1]]

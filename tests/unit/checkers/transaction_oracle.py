@@ -177,7 +177,7 @@ def _explains(level: str, write: str, order: Sequence[Tried], tried: Sequence[Tr
     for place, each in enumerate(order):
         for at, (f, key, value) in enumerate(each.parts):
             if f == "r" and each.outcome == "ok":
-                if write == "w" and _is_interleaved(order, place, at):
+                if write == "w" and _is_interleaved(order, place, at) and not _buffers_writes(tried):
                     return False
                 if "uncommitted" in level:
                     if not _fits_dirty(write, order, tried, place, at):
@@ -206,6 +206,21 @@ def _is_interleaved(order: Sequence[Tried], place: int, at: int) -> bool:
     _, key, value = each.parts[at]
     is_between = 0 < len(_written(each, key, at)) < len(_written(each, key))
     return is_between and any(_written(other, key)[-1:] == [value] for other in order if other is not each)
+
+
+def _buffers_writes(tried: Sequence[Tried]) -> bool:
+    """Return whether no read after an own write saw an own value, and one saw a value from before its transaction."""
+    seen = [
+        (each, key, value)
+        for each in tried
+        for at, (f, key, value) in enumerate(each.parts)
+        if f == "r" and each.outcome == "ok" and _written(each, key, at)
+    ]
+    return not any(value in _written(each, key) for each, key, value in seen) and any(
+        value is None or (value in _written(other, key) and other.outcome != "info" and other.end < each.begin)
+        for each, key, value in seen
+        for other in tried
+    )
 
 
 def _source(write: str, order: Sequence[Tried], place: int, at: int) -> int | None:

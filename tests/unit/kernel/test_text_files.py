@@ -3,6 +3,7 @@
 import bz2
 import codecs
 import gzip
+import io
 import lzma
 from pathlib import Path
 from typing import Any
@@ -80,6 +81,14 @@ def test_the_limit_holds_after_decompression_and_for_devices(tmp_path):
             read_utf8(path, 1024, UsageError)
     with pytest.raises(UsageError, match="zero bytes"):
         read_text(Path("/dev/zero"))
+
+
+def test_a_line_without_end_is_refused_at_the_limit_of_a_line(monkeypatch):
+    """A stream is not read up to the limit of a whole file."""
+    monkeypatch.setattr("kingslayer.text_files.EVENT_BYTES_MAX", 1024)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"x" * 2048)))
+    with pytest.raises(UsageError, match="a line is longer than the limit of 1 KiB"):
+        read_utf8(Path("-"), 1 << 20, UsageError)
 
 
 @given(st.sampled_from([*SAVED.values(), b'{"a": [1, "\\ud83d\\ude00"]}']), st.integers(0, 60), st.binary(max_size=3))
