@@ -16,6 +16,8 @@ from kingslayer.harness.cli.model_options import model_options, take_model
 from kingslayer.quoting import command_line
 from kingslayer.terminal import say
 
+_BRIEFLY = {"valid": "true", "invalid": "false"}
+
 FORM = click.option(
     "--format",
     "-f",
@@ -67,6 +69,9 @@ RENAME = click.option(
     type=click.Path(path_type=Path),
     help="Write an HTML report to this file. Only for a single PATH.",
 )
+@click.option(
+    "--brief", is_flag=True, help="Print each PATH, a tab, and true, false or unknown, as elle-cli does."
+)
 @options.AS_JSON
 def check(
     paths: tuple[Path, ...],
@@ -74,6 +79,7 @@ def check(
     renames: tuple[str, ...],
     time_limit: float | None,
     report: Path | None,
+    brief: bool,
     as_json: bool,
     **choices: Any,
 ) -> int:
@@ -100,7 +106,9 @@ def check(
             path, model, time_limit, output.warn, form, Choices(**choices), consistency, **of_model
         )
         found[str(path)] = summary
-        if not as_json:
+        if brief and not as_json:
+            say(f"{path}\t{_BRIEFLY.get(summary.verdict, 'unknown')}")
+        elif not as_json:
             output.result(summary, history, title=str(path) if len(paths) > 1 else "")
         if summary.interrupted:
             break

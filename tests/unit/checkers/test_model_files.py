@@ -70,6 +70,14 @@ def test_options_change_what_is_demanded(name: str, args: str, verdict: str, che
     assert checked(FOLDER / name, args)["verdict"] == verdict
 
 
+def test_the_brief_result_is_that_of_elle_cli(capsys: pytest.CaptureFixture[str]) -> None:
+    """Its test script reads the second word of a line, and the exit code."""
+    path = FOLDER / "txn-reads-disagree-after-two-writes.edn"
+    for level, word, code in (("serializable", "true", 0), ("strict-serializable", "false", 1)):
+        assert check.main([str(path), "-m", "rw-register", "-c", level, "--brief"], standalone_mode=False) == code
+        assert capsys.readouterr().out == f"{path}\t{word}\n"
+
+
 @pytest.mark.parametrize(
     ("args", "message"),
     [
