@@ -17,7 +17,7 @@ from pathlib import Path
 from benchmarks.run import show
 from tests.integration.ssh_hosts import ssh_hosts
 
-REAL = True
+REAL = LONG = True
 TINY = {"rounds": 1, "nodes": 1}
 ROUNDS = 5
 

@@ -92,6 +92,7 @@ def test_wrong_to_expect_that_jobs_come_back(database):
         workers.check_claims()
 
 
+@pytest.mark.filterwarnings("ignore:the run is valid")  # on a busy machine workers stall, and their calls raise
 def test_right_retry_of_stalled_jobs(database):
     """The documented remedy brings these jobs back."""
     Workers(retrying(database), count=4, timeout=STALLED_S, time_limit=5).check_claims()

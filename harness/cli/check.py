@@ -69,9 +69,7 @@ RENAME = click.option(
     type=click.Path(path_type=Path),
     help="Write an HTML report to this file. Only for a single PATH.",
 )
-@click.option(
-    "--brief", is_flag=True, help="Print each PATH, a tab, and true, false or unknown, as elle-cli does."
-)
+@click.option("--brief", is_flag=True, help="Print each PATH, a tab, and true, false or unknown, as elle-cli does.")
 @options.AS_JSON
 def check(
     paths: tuple[Path, ...],

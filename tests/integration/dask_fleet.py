@@ -1,4 +1,4 @@
-"""A dask scheduler and its workers, each in a container that sees this machine's Python and the project, read-only."""
+"""A dask scheduler and its workers: in one process, or in containers that see this machine's Python and the project."""
 
 from __future__ import annotations
 
@@ -18,6 +18,21 @@ from tests.source import ROOT
 _RIGHTS = ("--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--security-opt=apparmor=unconfined")
 _UNTIL_STDIN_ENDS = 'cd /tmp; exec 3<&0; cat <&3 >/dev/null & "$@" & wait -n'
 """So the containers end with this process, also after kill -9."""
+_LOCAL = """
+import sys, distributed
+options = dict(processes=False, protocol="tcp", host="127.0.0.1", dashboard_address=None, local_directory=".")
+with distributed.LocalCluster(n_workers=1, threads_per_worker=1, **options) as cluster:
+    print(cluster.scheduler_address, flush=True)
+    sys.stdin.read()
+"""
+
+
+@contextmanager
+def local_scheduler(folder: Path) -> Iterator[str]:
+    """Start a scheduler with one worker, and yield its address."""
+    argv = [sys.executable, "-c", _LOCAL]
+    with subprocess.Popen(argv, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
+        yield child.stdout.readline().strip()
 
 
 class Fleet(NamedTuple):

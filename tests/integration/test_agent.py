@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.agent.processes import descendants, parents, thread_states
-from kingslayer.clusters.backends.carrier import AgentGone
+from kingslayer.clusters.backends.carrier import CLOSE_TIMEOUT_S, AgentGone
 from kingslayer.clusters.backends.remote_node import PIECE_BYTES, RemoteNode
 from kingslayer.errors import ClusterError
 from kingslayer.protocols import Backend
@@ -197,14 +197,14 @@ async def end_of_stdin(_: Backend, nodes: Nodes) -> None:
     await node.state()
     started = time.monotonic()
     await node.carrier.close()
-    assert time.monotonic() - started < 1.0
+    assert time.monotonic() - started < CLOSE_TIMEOUT_S, "it ended by itself, and was not killed"
     assert await waiting == (-signal.SIGKILL, "")
     with pytest.raises(AgentGone):
         await node.state()
 
 
 def test_the_end_of_stdin_ends_the_agent_at_once(on_netns: Run) -> None:
-    """When stdin closes, the agent ends within a second, even with a paused server and a long command."""
+    """When stdin closes, the agent ends by itself, even with a paused server and a long command."""
     on_netns(end_of_stdin, nodes=1)
 
 

@@ -73,7 +73,7 @@ async def felt_by_clients(backend: Backend, nodes: Sequence[Node]) -> None:
     server, other = nodes
     await server.start(["python3", "-m", "http.server", "8000", "--bind", server.ip])
     fetch = ["python3", "-c", f"import urllib.request as u; u.urlopen('http://{server.ip}:8000', timeout=5).read()"]
-    await until(lambda: asks(server), "the server serves", 10)
+    await until(lambda: asks(server), "the server serves")
     for number, direction in enumerate(DIRECTIONS):
         value = {"kind": "access", "target": "one", "nodes": ["n1"], "cut": True, "direction": direction}
         await nemesis.invoke(Call("inject", number, value))

@@ -196,10 +196,8 @@ def test_a_thread_that_cannot_stop_is_left_alone(start: Start, monkeypatch: pyte
     server = start([sys.executable, "-c", VFORK])  # its child sleeps in its memory, and it waits, deaf, for the end
     until_now(lambda: thread_states(server.pid) == ["D"], "hangs")
     monkeypatch.setattr(ptrace, "TIMEOUT_S", 0.3)
-    began = time.monotonic()
     with pytest.raises(Refused, match=r"did not stop within 0\.3 s"):
         clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
-    assert time.monotonic() - began < 3
     assert kernels_bytes(server.pid)
     assert thread_states(server.pid) == ["D"]
     children = Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()

@@ -316,6 +316,6 @@ def test_kill_9_under_overlapping_faults_leaves_nothing(tmp_path: Path) -> None:
         assert servers(tmp_path)
         run.kill()
         run.wait()
-        until_now(lambda: not servers(tmp_path), "no server is left", 5)
+        until_now(lambda: not servers(tmp_path), "no server is left")
     done = subprocess.run([COMMAND, "check", "store/latest", "--json"], cwd=tmp_path, capture_output=True, text=True)
     assert json.loads(done.stdout)["verdict"] == "valid", done.stdout + done.stderr

@@ -53,7 +53,7 @@ async def logged(node: RemoteNode, text: bytes) -> None:
     async def there() -> bool:
         return text in await node.read("server.log")
 
-    await until(there, f"{text!r} in the log", 20)
+    await until(there, f"{text!r} in the log")
 
 
 async def power_of_one(_: Backend, nodes: Nodes) -> None:
@@ -93,7 +93,7 @@ async def every_trouble(_: Backend, nodes: Nodes) -> None:
     async def full_again() -> bool:
         return bool((await node.disk.test_write()).error == "ENOSPC")
 
-    await until(full_again, "what was given back is taken, too", 20)
+    await until(full_again, "what was given back is taken, too")
     await node.wipe()
     assert (await node.disk.test_write()).error == ""
     await node.disk.fail("read-only")
@@ -118,7 +118,7 @@ async def held_flushes(_: Backend, nodes: Nodes) -> None:
     async def held() -> bool:
         return any(int(ms) >= 300 for ms in (await node.read("server.log")).split())
 
-    await until(held, "a flush of the server was held", 20)
+    await until(held, "a flush of the server was held")
     assert await node.flush_delay.count() >= 2
     await node.flush_delay.set(0)
     healed: list[WriteTest] = []
@@ -127,7 +127,7 @@ async def held_flushes(_: Backend, nodes: Nodes) -> None:
         healed.append(await node.disk.test_write())
         return healed[-1].fsync_ms < 300
 
-    await until(fast, "nothing is held any more", 20)
+    await until(fast, "nothing is held any more")
     assert await node.state() == "running"
 
 

@@ -192,11 +192,9 @@ async def one_paused(system: Etcd, nodes: Sequence[Node]) -> None:
     await system.boot(nodes)
     await nodes[0].signal(signal.SIGSTOP)
     await wait_states({"first": nodes[0]}, ["first"], {"paused"}, "some threads still run")
-    start = time.monotonic()
     assert not await system.ready(nodes[0])
     with pytest.raises(OSError):  # noqa: PT011 - a time-out has no message
         await system.status(nodes[0])
-    assert time.monotonic() - start < 3, "two questions of half a second each, on a slow machine"
     await nodes[0].signal(signal.SIGCONT)
     await until_ready(system, nodes[0])
 

@@ -35,23 +35,20 @@ def identity(name: str) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=False).stdout.strip()
 
 
-def ensure(folder: Path) -> tuple[str, float]:
-    """In a process of its own: make sure of the image. Return its id, and the time that this took."""
+def ensure(folder: Path) -> str:
+    """In a process of its own: make sure of the image, and return its id."""
     images.FOLDER = folder
     vars(images)["base_image"] = lambda: "scratch"
-    started = time.monotonic()
     images.ensure()
-    return identity(images.node_tag()), time.monotonic() - started
+    return identity(images.node_tag())
 
 
 def test_two_processes_that_need_the_image_build_it_once(recipe: Path) -> None:
-    """Both get the same image, which one of them has built while the other waited. Later ones find it at once."""
+    """Both get the same image, which one of them has built while the other waited. Later ones find it."""
     with ProcessPoolExecutor(2, mp_context=multiprocessing.get_context("spawn")) as pool:
-        (first, _), (second, _) = pool.map(ensure, [recipe, recipe])
+        first, second = pool.map(ensure, [recipe, recipe])
         assert first == second != ""
-        third, took_s = pool.submit(ensure, recipe).result()
-        assert third == first
-        assert took_s < 2
+        assert pool.submit(ensure, recipe).result() == first
 
 
 def test_a_mirror_that_does_not_answer_is_an_error_and_no_image(

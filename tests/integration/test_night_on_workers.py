@@ -1,4 +1,4 @@
-"""A night on a dask scheduler and three workers in containers."""
+"""A night on a dask scheduler and its workers."""
 
 from __future__ import annotations
 
@@ -9,9 +9,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.harness.batch.children import COMMAND
-from tests.integration.dask_fleet import Fleet, fleet
-
-pytestmark = pytest.mark.docker
+from tests.integration.dask_fleet import Fleet, fleet, local_scheduler
 
 NIGHT = """[[runs]]
 systems = ["coordinator"]
@@ -43,6 +41,20 @@ def verdicts(folder: Path) -> object:
     return json.loads((folder / "store/latest-night/results.json").read_text())["verdicts"]
 
 
+def test_the_runs_of_workers_arrive_in_the_store(tmp_path: Path) -> None:
+    """Each with its verdict and its report."""
+    (tmp_path / "night.toml").write_text('[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nseeds = 2\n')
+    with local_scheduler(tmp_path) as address:
+        argv = [*COMMAND, "campaign", "night.toml", "--scheduler", address]
+        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
+    assert (done.returncode, verdicts(tmp_path)) == (0, {"valid": 2}), done.stderr
+    assert "on the workers: 1" in done.stderr
+    assert len([*tmp_path.glob("store/memory-*/*/report.html")]) == 2
+
+
+@pytest.mark.docker
+@pytest.mark.long
+@pytest.mark.timeout(900)
 def test_no_result_is_lost_with_a_worker_or_the_scheduler(tmp_path: Path) -> None:
     """Others repeat the run of a worker. Without the scheduler the night ends with one line, and resumes later."""
     (tmp_path / "night.toml").write_text(NIGHT)

@@ -114,7 +114,7 @@ async def out_of_memory(backend: Backend, nodes: Sequence[Node]) -> None:
     async def asks(answer: str) -> None:
         said.append(answer)
         await node.signal(signal.SIGHUP)
-        await until(told, f"the server says {answer}", 10)
+        await until(told, f"the server says {answer}")
 
     await until(told, "the server is up")
     [before] = await node.memory.usage()

@@ -53,7 +53,7 @@ async def hostile(_: Backend, nodes: Nodes) -> str:
     async def done() -> bool:
         return b"serves" in await node.read("server.log") or await node.state() == "dead"
 
-    await until(done, "the server has tried everything", 20)
+    await until(done, "the server has tried everything")
     return (await node.read("server.log")).decode()
 
 

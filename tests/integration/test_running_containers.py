@@ -147,7 +147,7 @@ def test_a_failing_test_heals(containers: Containers, three: Three, fault: str, 
 
     with pytest.raises(LookupError):
         test()
-    until_now(lambda: serves(three[2]), "the heal", 30)
+    until_now(lambda: serves(three[2]), "the heal")
 
 
 @long

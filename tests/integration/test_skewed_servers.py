@@ -70,7 +70,7 @@ async def telling(node: Node, offset_ns: int) -> None:
         lines = (await node.read("server.log", tail_bytes=200)).split(b"\n")
         return len(lines) > 1 and lines[-2].isdigit() and abs(int(lines[-2]) - host() - offset_ns) < 5_000_000
 
-    await until(told, f"{node.name} sees a clock that is {offset_ns} ns off", 8)
+    await until(told, f"{node.name} sees a clock that is {offset_ns} ns off")
 
 
 async def all_intact(backend: Backend, node: Node) -> bool:

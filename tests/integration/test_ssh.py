@@ -113,7 +113,7 @@ def traces(container: str) -> str:
 
 def assert_empty(hosts: Hosts) -> None:
     """Wait for 5 s until no run has left anything."""
-    until_now(lambda: not any(map(traces, hosts.values())), "the hosts are as before", 5)
+    until_now(lambda: not any(map(traces, hosts.values())), "the hosts are as before")
 
 
 HARNESS = """
@@ -215,7 +215,7 @@ def test_a_port_behind_a_firewall(hosts: Hosts) -> None:
             async def both() -> bool:
                 return set(ports((await node.run(LISTENING))[1], node.ip)) >= {8000, 8001}
 
-            await until(both, "both servers listen", 10)
+            await until(both, "both servers listen")
             return [place.replace(node.ip, "lab1") for place in await unreachable([node])]
         finally:
             await backend.down()
@@ -341,7 +341,7 @@ def test_a_copy_that_is_stopped(hosts: Hosts, tmp_path: Path) -> None:
 
     async def main() -> None:
         start = asyncio.create_task(backend.up(["n1"], [tmp_path / "large"]))
-        await until(copying, "the copy has begun", 10)
+        await until(copying, "the copy has begun")
         start.cancel()
         await asyncio.wait([start])
         await backend.down()
@@ -379,4 +379,4 @@ def test_hosts_end_with_tests_that_are_killed(tmp_path: Path) -> None:
         machine = tests.stdout.readline().strip()
         assert machine in docker("ps", "--format", "{{.Names}}").split()
         tests.kill()
-    until_now(lambda: machine not in docker("ps", "--all", "--format", "{{.Names}}").split(), "the host is gone", 20)
+    until_now(lambda: machine not in docker("ps", "--all", "--format", "{{.Names}}").split(), "the host is gone")

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.inner_pytest import passed
 from tests.integration.judged import COMMAND
 
-FIRST_HALF = "register or set or append"
+MAIN = "register or lock or election or task-claim"
 LEFT_OUT = "lease or txn-register or bank"
 """etcd takes leases away too early. Of the workloads with transactions, one is enough here."""
 INCONCLUSIVE = (3, 4)
@@ -18,11 +18,13 @@ INCONCLUSIVE = (3, 4)
 
 
 @pytest.mark.docker
-@pytest.mark.parametrize("half", [f"({FIRST_HALF})", f"not ({FIRST_HALF})"], ids=["first half", "second half"])
-def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, half: str) -> None:
+@pytest.mark.parametrize(
+    "part", [f"({MAIN})", pytest.param(f"not ({MAIN})", marks=pytest.mark.long)], ids=["main", "rest"]
+)
+def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, part: str) -> None:
     """Each workload is valid on five nodes in containers, under five families of faults."""
     cluster = ("--cluster=5", "--cluster-backend=docker", "--cluster-nemesis=partition,kill,power,clock,packets")
-    chosen = ("--pyargs", "kingslayer.workloads.suite", "-k", f"{half} and not ({LEFT_OUT})")
+    chosen = ("--pyargs", "kingslayer.workloads.suite", "-k", f"{part} and not ({LEFT_OUT})")
     assert len(passed(tmp_path, tmp_path, *cluster, "--cluster-time-limit=7", *chosen)) >= 4
 
 
@@ -30,7 +32,10 @@ def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, half: str) -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        "zookeeper --workload lock,election,watch --nemesis partition,kill --time-limit 10 --interval 4",
+        pytest.param(
+            "zookeeper --workload lock,election,watch --nemesis partition,kill --time-limit 10 --interval 4",
+            marks=pytest.mark.long,
+        ),
         "consul nats --workload register,append --nemesis none --time-limit 5 --jobs 2",
     ],
     ids=["zookeeper", "consul and nats"],

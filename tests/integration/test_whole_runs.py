@@ -157,6 +157,8 @@ def test_what_kill_9_leaves_checks_and_is_cleaned_away(tmp_path: Path) -> None:
     with running(tmp_path, *ETCD, "--nodes", "3", "--time-limit", "60", "--backend", "docker") as run:
         run_id = run_below(tmp_path)
         assert len(containers(run_id)) == 3
+        history = tmp_path / "store/latest/history.jsonl"
+        until_now(lambda: history.read_bytes().count(b'"ok"') > 1000, "much has succeeded", 50)
         run.kill()
         run.wait()
     kingslayer(tmp_path, "clean")
@@ -169,12 +171,12 @@ def test_what_kill_9_leaves_checks_and_is_cleaned_away(tmp_path: Path) -> None:
 
 @pytest.mark.netns
 def test_kill_9_leaves_nothing_in_namespaces(tmp_path: Path) -> None:
-    """After a kill -9 in a fault no server is left within 5 s, the history checks, and clean removes the folders."""
+    """After a kill -9 in a fault no server is left, the history checks, and clean removes the folders."""
     with running(tmp_path, *ETCD, "--time-limit", "60", "--backend", "netns") as run:
-        assert len(servers_on_host(tmp_path)) >= 3  # the present fault may have killed some
+        until_now(lambda: len(servers_on_host(tmp_path)) >= 3, "most servers run")  # a fault may have killed them
         run.kill()
         run.wait()
-        until_now(lambda: not servers_on_host(tmp_path), "no server is left", 5)
+        until_now(lambda: not servers_on_host(tmp_path), "no server is left")
     assert json.loads(kingslayer(tmp_path, "check", "store/latest", "--json").stdout)["verdict"] == "valid"
     assert "removed folder" in kingslayer(tmp_path, "clean").stdout
     assert not list(tmp_path.glob("kingslayer/runs/*/"))
@@ -187,7 +189,7 @@ def test_an_early_stop_heals_and_checks(tmp_path: Path, backend_name: str, numbe
     with running(tmp_path, *ETCD, "--nodes", "3", "--time-limit", "60", "--backend", backend_name) as run:
         run_id = run_below(tmp_path)
         run.send_signal(number)
-        assert run.wait(timeout=20) == 130
+        assert run.wait(timeout=60) == 130
     summary, history = latest(tmp_path).summary(), latest(tmp_path).history()
     assert summary is not None
     assert summary.verdict == "valid"
@@ -205,7 +207,7 @@ def test_two_runs_at_once_do_not_meet(tmp_path: Path, backend_name: str) -> None
         subprocess.Popen(words, cwd=tmp_path, env=environment(tmp_path), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         for _ in range(2)
     ]
-    ended = [run.communicate(timeout=60) for run in runs]
+    ended = [run.communicate(timeout=120) for run in runs]
     assert [run.returncode for run in runs] == [0, 0], ended
     assert len({json.loads(stdout)["store"] for stdout, _ in ended}) == 2
 

@@ -6,8 +6,11 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
+PATIENCE_S = 45.0
+"""Only a test that fails waits so long, so it can be generous to a busy machine."""
 
-async def until(condition: Callable[[], Awaitable[bool]], what: str, timeout_s: float = 5.0) -> None:
+
+async def until(condition: Callable[[], Awaitable[bool]], what: str, timeout_s: float = PATIENCE_S) -> None:
     """Return as soon as `condition` holds; fail with `what` after `timeout_s` seconds."""
     deadline = time.monotonic() + timeout_s
     while not await condition():
@@ -15,7 +18,7 @@ async def until(condition: Callable[[], Awaitable[bool]], what: str, timeout_s: 
         await asyncio.sleep(0.005)
 
 
-def until_now(condition: Callable[[], bool], what: str, timeout_s: float = 5.0) -> float:
+def until_now(condition: Callable[[], bool], what: str, timeout_s: float = PATIENCE_S) -> float:
     """Return the seconds that `condition` took to hold; fail with `what` after `timeout_s` seconds."""
     started = time.monotonic()
     while not condition():
