@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kingslayer.config import RunConfig
 from kingslayer.harness.batch.children import Child
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.reruns import Rerun
 from kingslayer.harness.batch.warm import Warm
 from kingslayer.harness.cluster.registry import is_simulated
 
@@ -55,6 +56,9 @@ class LocalWorkers:
         """Do a run within its outer time limit."""
         if self.is_stopped:
             return None
+        if config.is_of_library:
+            with closing(Rerun(config)) as rerun:
+                return self._await(config, rerun)
         if not is_simulated(config):
             with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
@@ -70,7 +74,7 @@ class LocalWorkers:
             self._idle.append(warm)
         return outcome
 
-    def _await(self, config: RunConfig, runner: Child | Warm) -> Outcome:
+    def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
         start_s, limit_s = time.monotonic(), min(OUTER_S + OUTER_FACTOR * config.time_limit_s, _LONGEST_WAIT_S)
         self._busy.add(runner.process)
         try:
@@ -95,7 +99,7 @@ class LocalWorkers:
             self._idle.pop().close()
 
 
-def _ended(config: RunConfig, runner: Child | Warm, why: str) -> Outcome:
+def _ended(config: RunConfig, runner: Child | Rerun | Warm, why: str) -> Outcome:
     """End a run that is over its limit. It is an error, unless it has found an anomaly."""
     runner.process.send_signal(signal.SIGINT)
     with suppress(TimeoutError):

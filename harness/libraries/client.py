@@ -42,7 +42,7 @@ class FunctionClient:
     def __init__(self, shared: Shared, seat: Seat) -> None:
         self._shared, self._board, self._seat = shared, shared.board, seat
         self._worker: Instance | Process | None = None
-        self._alive_ns = 0
+        self._alive_ns = self._carried_bytes = 0
 
     async def open(self) -> None:
         """Make the object of a new worker."""
@@ -54,6 +54,8 @@ class FunctionClient:
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [seat.address]))
         self._board.present.add(seat.name)
+        if server := self._shared.crew.server:
+            self._carried_bytes = server.relays[seat.name].carried_bytes
 
     async def close(self, is_polite: bool = True) -> None:
         """Close the object, and kill its process if it has one."""
@@ -113,15 +115,25 @@ class FunctionClient:
 
     async def _call(self, method: str, *args: str) -> Any:
         assert self._worker is not None
-        sent_ns = self._shared.recorder.now_ns()
+        faults = self._shared.faults
+        sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s()
         try:
             answer = await self._worker.call(method, args, self._trap(method))
         except ContractError as mistake:
-            if self._shared.faults.have_begun:  # a library with a broken connection may raise anything
+            if faults.have_begun:  # a library with a broken connection may raise anything
                 raise ClientError(mistake.message) from mistake
             raise
         self._alive_ns = sent_ns
+        if not faults.active() and faults.next_s() == next_fault_s:  # a fault may keep a request from the relay
+            self._require_link(method, answer)
         return answer
+
+    def _require_link(self, method: str, answer: Any) -> None:
+        """Raise ContractError if the worker got something, and has not talked to the server through its link."""
+        is_grant = answer > 0 if method == CAMPAIGN else answer == self._name if method == "leader" else answer
+        if is_grant and (server := self._shared.crew.server):
+            # A task or a leadership may have come while the object was made. A lock comes only when it is asked for.
+            server.require_used(self._seat.name, self._carried_bytes if method == "acquire" else 0)
 
     def _trap(self, method: str) -> Trap | None:
         if (trap := self._shared.crew.trap) is None or trap[0].call != ("take" if method in ANSWERS else "give"):

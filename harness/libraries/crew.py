@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from kingslayer.harness.libraries.instance import Instance, Recipe
 from kingslayer.harness.libraries.processes import Forker, Process
+from kingslayer.harness.libraries.served import Served
 from kingslayer.nemesis.workers import Hit, Point
+from kingslayer.relays import Link
 
 
 class Seat:
@@ -98,14 +100,21 @@ class Crew:
 
     Attributes:
         nodes: what the parameters of a fault may name.
+        server: the library's server; None if it has none.
     """
 
     def __init__(self, holder: Callable[[], str | None]) -> None:
         self.workers: dict[str, Seat] = {}
         self.nodes: dict[str, Any] = {}
+        self.server: Served | None = None
         self.trap: tuple[Point, Hit] | None = None
         self.reach_s = self.pause_s = 0.0
         self._holder = holder
+
+    @property
+    def relays(self) -> Mapping[str, Link]:
+        """The link of each seat to the server."""
+        return self.server.relays if self.server else {}
 
     def seat(self, seats: Sequence[Seat]) -> None:
         """Add the workers' seats."""

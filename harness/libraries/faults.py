@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from random import Random
 from typing import Any, Final, cast
 
@@ -11,7 +12,9 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig, Schedule, Step
 from kingslayer.errors import Definite, UsageError
+from kingslayer.nemesis.library_server import SERVER_FAMILIES
 from kingslayer.nemesis.nemesis import Nemesis
+from kingslayer.nemesis.schedule import file, run_plan
 from kingslayer.nemesis.schedule.language import ALL
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.targets import LEADER
@@ -20,9 +23,11 @@ from kingslayer.op import HEAL, Call
 from kingslayer.protocols import Cluster
 
 GROUPS: Final[Mapping[str, Sequence[str]]] = {
-    "pause": ("pause-worker",),
-    "kill": ("kill-worker",),
+    "pause": ("pause-worker", "pause-server"),
+    "kill": ("kill-worker", "kill-server"),
     "workers": tuple(WORKER_FAMILIES),
+    "server": tuple(SERVER_FAMILIES),
+    run_plan.CONNECTIONS: tuple(run_plan.GROUPS[run_plan.CONNECTIONS]),
 }
 """Names in `faults` that stand for those of several families that the run can have."""
 
@@ -64,7 +69,7 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
 
 
 def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str], lasts_s: float) -> Schedule:
-    """Return the faults of a run, from its seed.
+    """Return the faults of a run, from its seed or from the file that `config.schedule` names.
 
     Args:
         config: gives the seed, the time limit and the interval.
@@ -73,8 +78,14 @@ def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str]
         lasts_s: each fault lasts at least so long if there is room, so that what its worker has can expire.
 
     Raises:
-        UsageError: the time limit or the interval is too short.
+        UsageError: the time limit or the interval is too short, or the file is wrong.
     """
+    if config.schedule:
+        schedule = file.load(Path(config.schedule), seats)
+        if odd := next((step for step in schedule.steps if step.when or step.kind not in families), None):
+            why = "workers have no moments" if odd.when else f"faults= does not have {odd.kind}"
+            raise UsageError(f"{config.schedule}: fault {odd.fault} is not possible, because {why}")
+        return schedule
     random = Random(f"schedule-{config.seed}")  # noqa: S311 - reproducible, not secret
     phase = Phase(0.0, config.time_limit_s, config.interval_s, dict.fromkeys(families, 1))
     steps, seen = [], set[str]()

@@ -20,7 +20,9 @@ from kingslayer.config import OPTIONS, RunConfig, families
 from kingslayer.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
 from kingslayer.harness.libraries.instance import Connect, Recipe, Refusal
 from kingslayer.harness.libraries.promises import Promises
+from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library
+from kingslayer.harness.libraries.variation import varied
 from kingslayer.harness.run.judge import exception_remarks, stall_remarks
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.run.runner import Run, write_report
@@ -54,7 +56,7 @@ class Workers:
         refusals: the exceptions by which your methods say no, and nothing has happened: classes, or parts of messages.
         count: number of workers.
         processes: whether each worker has a process of its own, and not only a thread.
-        server: the address of the library's server.
+        server: the library's server: its address, or a Server that can also be paused and killed.
         faults: their names, in a list or with commas; or "all", for those that are possible.
         interval: seconds from one fault to the next; by default long enough for a timeout to pass.
         time_limit: seconds for which the workers work: by default 5, and with faults 20 or five timeouts.
@@ -71,7 +73,7 @@ class Workers:
     refusals: Refusal | Sequence[Refusal] = ()
     count: int = 8
     processes: bool = False
-    server: str | None = None
+    server: str | Server | None = None
     faults: str | Sequence[str] = ()
     interval: float | None = None
     time_limit: float | None = None
@@ -128,16 +130,18 @@ class Workers:
         __tracebackhide__ = True
         try:
             self._require_usable()
+            config, store = varied(self._config(kind), self.store)
             promises = Promises(
                 self.timeout and float(self.timeout),
                 bool(self.checks_owner),
-                self._time_limit_s,
+                config.time_limit_s,
                 float(self.patience),
                 None if self.deadline is None else float(self.deadline),
             )
             recipe = Recipe(self.connect, self._refusals)
-            subject = Library(recipe, kind, self._config(kind), promises, self.processes, self.server)
-            return _required_valid(Run(subject, Path(self.store), Quiet(), has_report=False).complete(BLOCKED_S))
+            server = None if self.server is None else Server.of(self.server)
+            subject = Library(recipe, kind, config, promises, self.processes, server)
+            return _required_valid(Run(subject, Path(store), Quiet(), has_report=False).complete(BLOCKED_S))
         except Interrupted:
             raise KeyboardInterrupt from None
         except HarnessError as error:

@@ -7,12 +7,34 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import cast
 
-from kingslayer.errors import ContractError
+from kingslayer.errors import ContractError, UsageError
+from kingslayer.harness.containers import find
+from kingslayer.harness.containers.processes import check_kill
 from kingslayer.harness.libraries.server import Address, Server
-from kingslayer.harness.libraries.server_nodes import SERVER, ServerNode, node_of
+from kingslayer.harness.libraries.server_nodes import ServerNode, container_of, node_of
 from kingslayer.harness.relay.links import RelayLink, Way, linked
 from kingslayer.harness.run.store import NODES
+from kingslayer.nemesis.library_server import SERVER, SERVER_FAMILIES
+from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, GROUPS
 from kingslayer.protocols import Node
+
+
+def server_faults(server: Server | None) -> dict[str, str]:
+    """Return the families of connections and of the server, each with the reason why a run cannot have it, or with "".
+
+    Raises:
+        UsageError, ClusterError: the server's container is not there.
+    """
+    found = dict.fromkeys(GROUPS[CONNECTIONS], "" if server else 'it needs server="host:port"')
+    can_stop = server and (server.command or server.container)
+    found |= dict.fromkeys(SERVER_FAMILIES, "" if can_stop else "it needs a Server with a command or a container")
+    if server and server.container:
+        container = container_of(server)
+        try:
+            check_kill(container, find.look())
+        except UsageError as error:
+            found["kill-server"] = error.message
+    return found
 
 
 class Served:
@@ -38,13 +60,13 @@ class Served:
         """Raise ClusterError when the server has ended by itself. This is a job for the run."""
         await self._node.lost()
 
-    def require_used(self, seat: str) -> None:
-        """Check the link of a seat whose worker must have talked to the server by now.
+    def require_used(self, seat: str, before_bytes: int = 0) -> None:
+        """Check the link of a seat whose worker must have talked to the server since the link had carried so much.
 
         Raises:
-            ContractError: the link has carried nothing, so its faults would hit nothing.
+            ContractError: the link has carried nothing more, so its faults would hit nothing.
         """
-        if not self.relays[seat].carried_bytes:
+        if self.relays[seat].carried_bytes <= before_bytes:
             message = f"the worker {seat} does not use the address that it was given, so no fault can reach it"
             raise ContractError(f"{message}: let each worker connect to its own address, and share no connections")
 

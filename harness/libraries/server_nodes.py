@@ -22,9 +22,8 @@ from kingslayer.harness.containers.api import name_of
 from kingslayer.harness.libraries.server import Address, Server
 from kingslayer.harness.libraries.server_keeper import KILL_S, signal_below
 from kingslayer.harness.relay.forwarding import LOOPBACK
+from kingslayer.nemesis.library_server import SERVER
 
-SERVER: Final = "server"
-"""The name of the node, in schedules and histories."""
 KEEPER: Final = (sys.executable, "-P", "-c", "from kingslayer.harness.libraries.server_keeper import main; main()")
 START_S: Final = 90.0
 CONNECT_S: Final = 5.0

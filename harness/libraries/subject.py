@@ -24,9 +24,11 @@ from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, wor
 from kingslayer.harness.libraries.instance import CAMPAIGN, Recipe
 from kingslayer.harness.libraries.processes import forking
 from kingslayer.harness.libraries.promises import Promises
+from kingslayer.harness.libraries.served import server_faults, serving
+from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.work import Board, Seated, Work, newcomers
 from kingslayer.harness.run.judge import Criteria
-from kingslayer.harness.run.runner import Run, Started, Subject
+from kingslayer.harness.run.runner import Job, Run, Started, Subject
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
 
@@ -58,7 +60,7 @@ class Library(Subject):
         config: its `nemesis` has the user's names of faults. Its `interval_s` is 0 if the user gave none.
         promises: of the user.
         in_processes: whether each worker has a process.
-        server: the address of the library's server; None if there is none.
+        server: the library's server; None if there is none.
     """
 
     recipe: Recipe
@@ -66,7 +68,7 @@ class Library(Subject):
     config: RunConfig
     promises: Promises
     in_processes: bool = False
-    server: str | None = None
+    server: Server | None = None
     kind = "library"
 
     def name(self) -> str:
@@ -99,7 +101,11 @@ class Library(Subject):
 
     async def _reach_server(self, run: Run, stack: AsyncExitStack, crew: Crew, names: Sequence[str]) -> dict[str, str]:
         """Return the address that the workers of each seat get. What `stack` enters ends after the workers."""
-        return {} if self.server is None else dict.fromkeys(names, self.server)
+        if self.server is None:
+            return {}
+        serve = stack.enter_async_context(serving(self.server, names, run.folder.path))
+        crew.server = await unless(run.stop, serve)
+        return {name: crew.server.address(name) for name in names}
 
     async def _find_methods(self, seat: Seat, board: Board) -> Mapping[str, bool]:
         """Make one object before all others. Return its methods, each with whether it is async."""
@@ -143,13 +149,18 @@ class Library(Subject):
     def _plan(self, crew: Crew, methods: Mapping[str, bool]) -> None:
         """Plan the faults, and tell the crew their times."""
         promises, has_calls = self.promises, self.checked is not ELECTOR
-        known = worker_faults(self.in_processes, has_calls and any(methods.values()))
+        known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
         interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
         self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s)
         self.schedule = plan_faults(self.config, families, [*crew.workers], promises.loss_s)
         crew.pause_s = min(promises.loss_s, interval_s)
         crew.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
+
+    async def prepare(self, run: Run) -> Sequence[Job]:
+        """Return the job that notices a crash of the server."""
+        server = self._shared.crew.server
+        return [server.lost()] if server else []
 
     def client(self, node: str) -> FunctionClient:
         """Return a new worker for a seat."""

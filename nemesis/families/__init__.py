@@ -8,6 +8,7 @@ from pkgutil import iter_modules
 
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.library_server import SERVER_FAMILIES
 from kingslayer.nemesis.workers import WORKER_FAMILIES
 from kingslayer.parts import PARTS
 
@@ -25,7 +26,7 @@ def family(name: str) -> Family:
         UsageError: there is no such family.
     """
     try:
-        return WORKER_FAMILIES.get(name) or FAMILIES[name]
+        return WORKER_FAMILIES.get(name) or SERVER_FAMILIES.get(name) or FAMILIES[name]
     except KeyError:
         raise UsageError(f"there is no nemesis {name!r}", f"choose from {', '.join(FAMILIES)}") from None
 

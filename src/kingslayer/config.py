@@ -137,6 +137,11 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         if isinstance(self.nemesis, str):
             msgspec.structs.force_setattr(self, "nemesis", split_names(self.nemesis))
 
+    @property
+    def is_of_library(self) -> bool:
+        """Whether the run belongs to a user's test of a library, and has workers in place of nodes."""
+        return self.replay.startswith("KINGSLAYER_")
+
     def name(self) -> str:
         """Return what the run tests, such as etcd-3.5.1-register."""
         system = self.system.rpartition(":")[2]

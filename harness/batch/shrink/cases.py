@@ -29,6 +29,7 @@ class Case(NamedTuple):
         config = self.config
         faults = ", ".join(map(fault_name, self.steps)) if len(self.steps) <= 3 else amount(len(self.steps), "fault")
         sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
+        sizes = [amount(config.concurrency, "worker")] if config.is_of_library else sizes
         sizes += [amount(int(config.options["keys"]), "key")] if "keys" in config.options else []
         return f"{faults or 'no fault'}; {', '.join(sizes)}, {config.time_limit_s:g} s"
 
@@ -56,17 +57,22 @@ def guesses(case: Case, anomaly_s: float) -> Iterator[Case]:
     if case.steps:
         yield Case(case.config, ()).changed(time_limit_s=min(case.config.time_limit_s, math.ceil(anomaly_s + QUIET_S)))
     for steps in (before[-1:], before[-2:]) if before else ():
-        yield shortened(Case(case.config, tuple(map(_on_leader, steps))))
+        yield shortened(Case(case.config, tuple(_on_leader(step, _names(case.config)[0]) for step in steps)))
         yield shortened(Case(case.config, steps))
     if before:
         yield shortened(Case(case.config, before))
 
 
-def _on_leader(step: Step) -> Step:
+def _names(config: RunConfig) -> list[str]:
+    """Return the nodes or the workers that faults can name."""
+    return [f"w{number + 1}" for number in range(config.nodes)] if config.is_of_library else config.node_names()
+
+
+def _on_leader(step: Step, otherwise: str) -> Step:
     if step.kind == "partition":
         return replace(step, params=step.params | {"shape": "isolate-leader"})
     if step.when is None and step.params.get("target") in ("one", "minority", "majority"):
-        return replace(step, params=step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": "n1"})
+        return replace(step, params=step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": otherwise})
     return step
 
 
@@ -107,18 +113,27 @@ def fewer_seconds(case: Case) -> Iterator[Case]:
 def fewer_nodes(case: Case) -> Iterator[Case]:
     """Yield it with the next smaller odd number of nodes. Its faults may be impossible there."""
     if (count := case.config.nodes - 1 - case.config.nodes % 2) >= 1:
-        smaller = replace(case.config, nodes=count)
-        names = dict(zip(case.config.node_names(), smaller.node_names() * case.config.nodes, strict=False))
+        yield _moved(case, replace(case.config, nodes=count))
 
-        def renamed(value: Any) -> Any:
-            if isinstance(value, list) and all(isinstance(each, str) for each in value):
-                return [*dict.fromkeys(map(renamed, value))]
-            return names.get(value, value) if isinstance(value, str) else value
 
-        steps = (
-            replace(each, params={name: renamed(value) for name, value in each.params.items()}) for each in case.steps
-        )
-        yield Case(smaller, tuple(_with_possible_shape(step, count) for step in steps))
+def fewer_workers(case: Case) -> Iterator[Case]:
+    """Yield the run of a library with two workers, and then with half of them."""
+    for count in (2, case.config.concurrency // 2):
+        if 2 <= count < case.config.concurrency:
+            yield _moved(case, replace(case.config, nodes=count, concurrency=count))
+
+
+def _moved(case: Case, smaller: RunConfig) -> Case:
+    """Return it with fewer nodes or workers. The faults of those that are gone hit others."""
+    names = dict(zip(_names(case.config), _names(smaller) * case.config.nodes, strict=False))
+
+    def renamed(value: Any) -> Any:
+        if isinstance(value, list) and all(isinstance(each, str) for each in value):
+            return [*dict.fromkeys(map(renamed, value))]
+        return names.get(value, value) if isinstance(value, str) else value
+
+    steps = (replace(each, params={name: renamed(value) for name, value in each.params.items()}) for each in case.steps)
+    return Case(smaller, tuple(_with_possible_shape(step, smaller.nodes) for step in steps))
 
 
 def _with_possible_shape(step: Step, nodes: int) -> Step:
@@ -143,3 +158,4 @@ def fewer_keys(case: Case) -> Iterator[Case]:
 
 REDUCTIONS: Final = (fewer_seconds, fewer_faults, fewer_seconds, fewer_nodes, fewer_clients, fewer_keys)
 """Time comes first, and again after the faults, because it makes all later runs cheaper."""
+LIBRARY_REDUCTIONS: Final = (fewer_seconds, fewer_faults, fewer_seconds, fewer_workers)

@@ -6,9 +6,13 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+import msgspec
+
 from kingslayer.config import OPTIONS, RunConfig, pytest_words
+from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
+from kingslayer.harness.libraries.variation import VARIATION, Variation
 from kingslayer.quoting import command_line, python_docstring, python_literal
 
 _SET_APART: Final = ("workload", "nemesis", "interval", "schedule")
@@ -54,3 +58,37 @@ def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int)
         *(f"    {line}" for line in body),
     ]
     return "\n".join(lines) + "\n"
+
+
+def library_source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, folder: str) -> str:
+    """Return a file for pytest that starts the user's own test, with the settings of a case.
+
+    Args:
+        name, case, kind, rates, repeats: as for `source`.
+        folder: in which the user's test is started, as seen from this file.
+    """
+    settings = msgspec.to_builtins(Variation.of(case.config))
+    del settings["schedule"]
+    header = "\n".join([f"{settings['check']}: {kind}.", "", *rates, "", "`kingslayer shrink` wrote this test.", ""])
+    words = ", ".join(map(python_literal, python_arguments(case.config)))
+    return f"""{python_docstring(header)}
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+HERE = Path(__file__).resolve()
+FOLDER = HERE.parent / {python_literal(folder)}
+COMMAND = [sys.executable, {words}]
+SETTINGS = {python_literal(settings)}
+
+
+def {name}():
+    {python_docstring(f"At that rate, {repeats} runs miss the anomaly less than once in 100 times.")}
+    variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".json"))}})
+    for _ in range({repeats}):
+        done = subprocess.run(COMMAND, cwd=FOLDER, env=os.environ | {{"{VARIATION}": variation}})
+        assert done.returncode == 0
+"""

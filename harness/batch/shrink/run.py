@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -12,10 +13,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kingslayer.config import Schedule
+from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink import regression
 from kingslayer.harness.batch.shrink.cases import Case, fault_name
 from kingslayer.harness.batch.shrink.rates import Rate
@@ -81,7 +83,7 @@ class _Trials:
         with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
             schedule = RunFolder(Path(place)).write_json(SCHEDULE, Schedule(case.steps))
             config = replace(case.config, schedule=str(schedule))
-            session.check_run(config)
+            _check_possible(config)
             if is_simulated(config):
                 configs = [replace(config, seed=config.seed + number) for number in numbers]
             else:
@@ -108,10 +110,10 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
         HarnessError: it cannot be read, or no run can be judged.
     """
     case, ok, kind, anomaly_s = _read(path, kind, tell)
-    session.check_run(case.config)
+    _check_possible(case.config)
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     tell(f"looking for the smallest run with the anomaly {kind!r}, for about {minutes:g} min")
-    jobs = 1 if case.config.hosts else jobs
+    jobs = 1 if case.config.hosts or case.config.is_of_library else jobs  # such runs may share machines or a server
     end_s = time.monotonic() + 60 * minutes * SEARCH_SHARE
     rate, rates, is_stopped = None, list[str](), False
     with Pool(LocalWorkers(None, jobs)) as pool:
@@ -140,12 +142,23 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
     return Shrunk(rates, _write(to, shrinker.case, kind, rate, rates), is_stopped)
 
 
+def _check_possible(config: RunConfig) -> None:
+    if config.is_of_library:
+        python_arguments(config)
+    else:
+        session.check_run(config)
+
+
 def _write(to: Path, case: Case, kind: str, rate: Rate, rates: Sequence[str]) -> Path:
     """Write a test and its schedule, and return the path of the test."""
     repeats = max(rate.repeats, FINAL_RUNS) if is_simulated(case.config) else rate.repeats
     name = _free_name(to, regression.name_of(case.config, kind))
     RunFolder(to).write_json(f"{name}.json", Schedule(case.steps))
-    return RunFolder(to).write(f"{name}.py", regression.source(name, case, kind, rates, repeats))
+    if case.config.is_of_library:
+        text = regression.library_source(name, case, kind, rates, repeats, os.path.relpath(Path.cwd(), to.resolve()))
+    else:
+        text = regression.source(name, case, kind, rates, repeats)
+    return RunFolder(to).write(f"{name}.py", text)
 
 
 def _read(path: Path, kind: str, warn: Callable[[str], None]) -> tuple[Case, int, str, float]:
@@ -155,8 +168,8 @@ def _read(path: Path, kind: str, warn: Callable[[str], None]) -> tuple[Case, int
     """
     if (record := RunFolder(path).record()) is None:
         raise UsageError(f"{path} is no folder of a run", "give one like store/latest")
-    if record.config.replay:
-        raise UsageError("only runs of `kingslayer run` can be shrunk", f"repeat this one: {record.config.replay}")
+    if record.config.replay and not record.config.is_of_library:
+        raise UsageError("only clusters and libraries can be shrunk", f"repeat this one: {record.config.replay}")
     summary, history = check(path, "", None, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")

@@ -1,0 +1,80 @@
+"""A run of a library as a process of its own: the user's test or script, started again with a variation."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, suppress
+from itertools import dropwhile
+from pathlib import Path
+
+import msgspec
+
+from kingslayer.config import RunConfig
+from kingslayer.errors import UsageError
+from kingslayer.format_version import decoded
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.libraries.variation import VARIATION, Variation
+from kingslayer.harness.run.store import VERDICT
+from kingslayer.verdict import Summary
+
+
+def python_arguments(config: RunConfig) -> list[str]:
+    """Return the arguments with which Python starts the test or the script of a run.
+
+    The run's folder may have come from somebody else. So its replay line only chooses a file below the current folder.
+
+    Raises:
+        UsageError: it names none.
+    """
+    words: list[str] = []
+    with suppress(ValueError):
+        words = [*dropwhile(re.compile(r"KINGSLAYER_\w+=").match, config.words())]
+    is_test = len(words) == 2 and words[0] == "pytest"
+    file = Path(words[1].partition("::")[0] if words[1:] else "")
+    if str(file).startswith("-") or file.suffix != ".py":
+        raise UsageError("this run came from no test or script, so it cannot be repeated", "put it into a file")
+    if not (file.is_file() and Path(os.path.abspath(file)).is_relative_to(Path.cwd())):
+        raise UsageError(f"{file} is not below the current folder", f"shrink it where this works: {config.replay}")
+    return ["-m", "pytest", words[1]] if is_test else words[1:]
+
+
+class Rerun:
+    """The process of one run. It has the methods of children.Child, and keeps nothing."""
+
+    def __init__(self, config: RunConfig) -> None:
+        self._config, self._files = config, ExitStack()
+        self._store = self._files.enter_context(tempfile.TemporaryDirectory(prefix="kingslayer-"))
+        self._output = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - `close` closes it
+        self.process = subprocess.Popen(  # noqa: S603
+            [sys.executable, *python_arguments(config)],
+            env=os.environ | {VARIATION: msgspec.json.encode(Variation.of(config, self._store)).decode()},
+            stdin=subprocess.DEVNULL,
+            stdout=self._output,
+            stderr=self._output,
+            start_new_session=True,
+        )
+
+    def outcome(self, timeout_s: float) -> Outcome:
+        """Wait for the end of the process, and return the outcome of its last run.
+
+        Raises:
+            TimeoutError: it goes on.
+        """
+        try:
+            code = self.process.wait(timeout_s)
+        except subprocess.TimeoutExpired:
+            raise TimeoutError from None
+        if (verdict := Path(self._store, "latest", VERDICT)).exists():
+            return Outcome(self._config, decoded(verdict.read_bytes(), Summary, verdict))
+        self._output.seek(0)
+        last = (self._output.read().decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
+        return Outcome.of_error(self._config, f"the test ended with code {code}, and without a verdict: {last}")
+
+    def close(self) -> None:
+        """Kill the process if it still runs, and remove its store."""
+        with self._files, self.process:
+            self.process.kill()

@@ -1,0 +1,184 @@
+"""Runs of a library whose links and whose server have faults."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from kingslayer import ClusterError, ContractError, Server, UsageError, Workers
+from kingslayer.clusters.agent.processes import thread_states
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch.reruns import python_arguments
+from kingslayer.harness.batch.shrink import run as shrinking
+from kingslayer.harness.batch.shrink.cases import fewer_workers
+from kingslayer.harness.libraries.served import serving
+from kingslayer.harness.libraries.server import Address
+from kingslayer.harness.libraries.variation import VARIATION
+from kingslayer.harness.run.store import RunFolder
+from tests.source import ROOT
+from tests.unit.harness.served_locks import COMMAND, SERVER, TIMEOUT_S, Lock
+
+FAMILIES = {"silence", "reset", "lose-request", "lose-answer", "delay-answer", "cut", "pause-server", "kill-server"}
+SCRIPT = """
+from kingslayer import Workers
+from tests.unit.harness.served_locks import SERVER, Optimist
+Workers(Optimist, server=SERVER, faults="all").check_lock()
+"""
+
+
+@pytest.fixture(autouse=True)
+def own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+
+
+def script(time_limit, *steps):
+    """Start a user's script with three workers and these faults, each from the start to the time limit."""
+    steps = [{"fault": at, "start_s": 0, "stop_s": time_limit, **step} for at, step in enumerate(steps)]
+    Path("script.py").write_text(SCRIPT)
+    Path("faults.json").write_text(json.dumps({"steps": steps}))
+    variation = {"check": "Optimist-lock", "seed": 1, "count": 3, "time_limit": time_limit, "schedule": "faults.json"}
+    environment = os.environ | {VARIATION: json.dumps(variation), "PYTEST_CURRENT_TEST": ""}
+    return subprocess.Popen([sys.executable, "script.py"], env=environment, stderr=subprocess.PIPE)
+
+
+def servers(log=Path("store/latest/nodes/server/server.log")):
+    """Return the process and the folder of each start of the server."""
+    return [(int(pid), Path(folder)) for pid, folder in map(str.split, log.read_text().splitlines())]
+
+
+def is_gone(pid, folder):
+    return not {*thread_states(pid)} - {"Z"} and not folder.exists()
+
+
+def wait_until(condition):
+    while not condition():
+        time.sleep(0.02)
+
+
+def test_a_correct_lock_is_valid_under_all_faults():
+    """Each family is verified and healed, and a server that puts itself into the background is gone afterwards."""
+    server, times = Server(command=[*COMMAND, "daemon"]), {"time_limit": 5, "interval": 0.6, "timeout": TIMEOUT_S}
+    summary = Workers(Lock, server=server, faults="all", checks_owner=True, count=3, seed=1, **times).check_lock()
+    assert {fault.kind for fault in summary.faults if fault.verified} == FAMILIES
+    (first, folder), (second, same) = servers()
+    assert (folder, is_gone(first, folder), is_gone(second, folder)) == (same, True, True)
+
+
+def test_a_found_anomaly_becomes_a_test():
+    """The user's script is started again with fewer workers, by the search and by the test that it writes."""
+    said = script(2, {"kind": "reset", "params": {"target": "all", "nodes": ["w1", "w2", "w3"]}}).communicate()[1]
+    assert b"AnomalyFound: double grant" in said, said
+    case, _, kind, _ = shrinking._read(Path("store/latest"), "", print)
+    small = next(fewer_workers(case))
+    assert (str(small), small.steps[0].params["nodes"]) == ("reset (all) at 0 s; 2 workers, 2 s", ["w1", "w2"])
+    with shrinking.Pool(shrinking.LocalWorkers(None, 1)) as pool:
+        (summary,) = shrinking._Trials(pool, kind, 1, 0)._run(small, [1])
+    assert ([each.kind for each in summary.faults], summary.anomalies[0].kind) == (["reset"], kind)
+    test = shrinking._write(Path("regressions"), small, kind, shrinking.Rate(1000, 1000), [])
+    call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
+    assert b"AnomalyFound: double grant" in subprocess.run(call, capture_output=True).stderr
+    assert RunFolder(Path("store/latest")).record().schedule.steps == small.steps
+
+
+@pytest.mark.parametrize("command", ["python -c print", "sh -c true", "pytest -p evil.py", "python ../other.py", "'"])
+def test_shrink_starts_only_files_below_the_current_folder(command):
+    """The replay line of a run that came from somebody else is no command for a shell."""
+    with pytest.raises(UsageError):
+        python_arguments(RunConfig(system="Lock", replay=f"KINGSLAYER_SEED=1 {command}"))
+
+
+def test_a_paused_server_does_not_outlive_a_kill_of_the_harness():
+    """After `kill -9`, its process and its folder are gone."""
+    history = Path("store/latest/history.jsonl")
+    with script(999, {"kind": "pause-server"}) as run:
+        wait_until(lambda: run.poll() is not None or (history.exists() and '"paused"' in history.read_text()))
+        run.kill()
+    assert run.returncode == -signal.SIGKILL
+    wait_until(lambda: is_gone(*servers()[0]))
+
+
+def test_a_client_that_goes_round_its_address_is_told():
+    """It is not accused, although this one gives the lock to everybody."""
+
+    class Local(Lock):
+        def __init__(self, worker, address):
+            super().__init__(worker, address)
+            Lock(worker, address).release()
+
+        def ask(self, line):
+            return True
+
+    with pytest.raises(ContractError, match=r"^the worker w\d does not use the address that it was given[^\n]*$"):
+        Workers(Local, server=SERVER, faults="all", count=2).check_lock()
+
+
+def test_a_server_that_crashes_ends_the_run():
+    """The error says how it ended, and where its log is."""
+
+    class Deadly(Lock):
+        def release(self):
+            os.kill(servers()[0][0], signal.SIGKILL)
+            return False
+
+    with pytest.raises(ClusterError, match=r"^the server .*SIGKILL.*: see store/.*server.log$"):
+        Workers(Deadly, server=SERVER, count=2).check_lock()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        (lambda port: {"server": f"127.0.0.1:{port}"}, "no server takes connections at 127.0.0.1:"),
+        (lambda _: {"server": "redis://:secret@localhost"}, "needs one host and one TCP port"),
+        (lambda _: {"server": "localhost:99999"}, "needs one host and one TCP port"),
+        (lambda _: {"server": ("localhost", 1)}, "is a tuple"),
+        (lambda _: {"server": Server(command="redis-server")}, "address is not known"),
+        (lambda _: {"server": Server("localhost:1", command="x {port}")}, "into both"),
+        (lambda _: {"server": Server(command="'{port}")}, "No closing quotation"),
+        (lambda _: {"server": Server(command="./missing {port}")}, "cannot be started"),
+        (lambda _: {"server": Server(command="false {port}")}, "the server .*code 1"),
+        (lambda _: {"faults": "silence"}, "it needs server="),
+    ],
+)
+def test_a_wrong_server_gets_one_line(arguments, said):
+    """No password is repeated."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        with pytest.raises((UsageError, ClusterError), match=said) as error:
+            Workers(lambda *_: Lock("w", Address("localhost:1")), **arguments(unused.getsockname()[1])).check_lock()
+    assert not re.search("\n|secret", str(error.value))
+
+
+def test_a_command_is_not_started_beside_another_server():
+    """The faults would hit a process that no worker talks to."""
+
+    async def start(address):
+        async with serving(Server(address, command="sleep 100"), ["w1"], Path()):
+            pass
+
+    with socket.create_server(("127.0.0.1", 0)) as other, pytest.raises(UsageError, match="another server listens"):
+        asyncio.run(start(f"127.0.0.1:{other.getsockname()[1]}"))
+
+
+@pytest.mark.parametrize(
+    ("given", "own"),
+    [
+        ("10.0.0.1:6379", "127.0.0.1:7"),
+        ("[::1]:6379", "127.0.0.1:7"),
+        ("https://localhost:6443", "https://localhost:7"),
+        ("redis://me:db:1@db:1/0?x=db:1", "redis://me:db:1@127.0.0.1:7/0?x=db:1"),
+    ],
+)
+def test_a_worker_gets_the_address_in_the_given_form(given, own):
+    """Only the host and the port change."""
+    assert Address(given).at("127.0.0.1", 7) == own
