@@ -15,12 +15,14 @@ from typing import Final, NamedTuple
 
 from kingslayer.clusters.backends import engine
 from kingslayer.clusters.packages.base_image import base_image
-from kingslayer.clusters.packages.sources import CONNECT_TIMEOUT_S, SourceError, run
+from kingslayer.clusters.packages.sources import CONNECT_TIMEOUT_S, SourceError, mirrored, run
 
 _SUITES: Final = frozenset(
     ("oldstable", "stable", "testing", "unstable", "sid", "buster", "bullseye", "bookworm", "trixie", "forky", "duke")
 )
 """The suites of the Debian archive itself. Mirrors of security updates and backports have other suites."""
+ENDED_SUITES: Final = "http://archive.debian.org/debian"
+"""Where Debian keeps a suite, with its signature, after the mirrors have dropped it."""
 KEYRING: Final = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
 _PROXIES: Final = ("http_proxy", "https_proxy", "no_proxy")
 
@@ -135,10 +137,20 @@ class Packages(NamedTuple):
     def _apt(self, folder: Path, *command: str) -> None:
         """Run a command of apt-get on the packages, with fresh lists in the folder."""
         prefix, mirror = self._find_apt(folder)
-        env = os.environ | {"APT_CONFIG": str(self._configure(folder, mirror, prefix)), "LC_ALL": "C"}
-        run(self, [*prefix, "apt-get", "--quiet", "update", "--error-on=any"], cwd=folder, env=env)
+        try:
+            env = self._update(folder, mirror, prefix)
+        except SourceError as error:
+            if "does not have a Release file" not in str(error) or not (uri := mirrored(ENDED_SUITES)):
+                raise
+            env = self._update(folder, mirror._replace(uri=uri), prefix)
         wanted = [f"{name}/{self.suite}" for name in self.names]
         run(self, [*prefix, "apt-get", "--quiet", *command, *wanted], cwd=folder, env=env)
+
+    def _update(self, folder: Path, mirror: Mirror, prefix: Sequence[str]) -> dict[str, str]:
+        """Fetch the lists of a mirror, and return the environment in which apt uses them."""
+        env = os.environ | {"APT_CONFIG": str(self._configure(folder, mirror, prefix)), "LC_ALL": "C"}
+        run(self, [*prefix, "apt-get", "--quiet", "update", "--error-on=any"], cwd=folder, env=env)
+        return env
 
     def _find_apt(self, folder: Path) -> tuple[list[str], Mirror]:
         """Return the words that must stand before the commands of apt, and the mirror of that apt."""
@@ -160,7 +172,7 @@ class Packages(NamedTuple):
     def _configure(self, folder: Path, mirror: Mirror, prefix: Sequence[str]) -> Path:
         """Write a configuration with which apt stores everything in the folder; return its path."""
         for name in ("lists/partial", "cache/archives/partial"):
-            (folder / name).mkdir(parents=True)
+            (folder / name).mkdir(parents=True, exist_ok=True)
         key = mirror.signed_by or (KEYRING if KEYRING.exists() else "")  # not the other keys that the host trusts
         option = f"[signed-by={key}] " if key else ""
         (folder / "sources.list").write_text(f"deb {option}{mirror.uri} {self.suite} main\n")

@@ -80,11 +80,8 @@ class Release(NamedTuple):
         ]
 
     def _download(self, url: str) -> bytes:
-        mirror = os.environ.get(MIRROR, "")
-        if mirror == "none":
+        if not (url := mirrored(url)):
             raise SourceError(f"{self}: {MIRROR} is none")
-        if mirror:
-            url = f"{mirror.rstrip('/')}/{url.partition('://')[2]}"
         try:
             with urllib.request.urlopen(url, timeout=CONNECT_TIMEOUT_S) as reply:  # noqa: S310 - ours, or the user's
                 data: bytes = reply.read(DOWNLOAD_BYTES_MAX + 1)
@@ -141,6 +138,12 @@ class Wheel(NamedTuple):
                 raise SourceError(f"{wheel.name} is refused: it is not {self.release}")
             _require(wheel, pinned(wheel.name))
         return wheels
+
+
+def mirrored(url: str) -> str:
+    """Return where to ask for a URL of a maker's site; "" if the user leaves these sites out."""
+    mirror = os.environ.get(MIRROR, "")
+    return "" if mirror == "none" else f"{mirror.rstrip('/')}/{url.partition('://')[2]}" if mirror else url
 
 
 def pinned(name: str) -> list[str]:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.clusters.packages import sources
-from kingslayer.clusters.packages.debian import Packages
+from kingslayer.clusters.packages.debian import ENDED_SUITES, Packages
 from kingslayer.clusters.packages.sources import Release, SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
@@ -93,15 +93,20 @@ def package(folder: Path, name: str) -> tuple[Path, str]:
 
 
 @needs_apt
-def test_a_mirror_without_debians_signature_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That holds even where the host allows such mirrors."""
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_mirror_without_debians_signature_is_refused(
+    has_ended: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That holds where the host allows such mirrors, and for Debian's archive, which is asked for a dropped suite."""
+    monkeypatch.setenv(sources.MIRROR, f"file://{tmp_path}")
     machine = subprocess.run(
         ["dpkg", "--print-architecture"], capture_output=True, text=True, check=True
     ).stdout.strip()
     built, control = package(tmp_path, "tool")
     data = built.read_bytes()
     listed = f"{control}Filename: tool.deb\nSize: {len(data)}\nSHA256: {hashlib.sha256(data).hexdigest()}\n"
-    suite, place = tmp_path / "dists/stable", f"main/binary-{machine}/Packages"
+    root = tmp_path / ENDED_SUITES.partition("://")[2] if has_ended else tmp_path
+    suite, place = root / "dists/stable", f"main/binary-{machine}/Packages"
     (suite / place).parent.mkdir(parents=True)
     (suite / place).write_text(listed)
     digest = hashlib.sha256(listed.encode()).hexdigest()
