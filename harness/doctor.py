@@ -17,6 +17,7 @@ from kingslayer.clusters.distributions import install_command
 from kingslayer.clusters.packages.debian import find_mirror
 from kingslayer.clusters.packages.sources import MIRROR, conda_client
 from kingslayer.errors import ClusterError
+from kingslayer.extras import install_extra
 
 EXTRAS: Final[Mapping[str, tuple[str, str]]] = {
     "etcd": ("grpc", "client of etcd"),
@@ -60,10 +61,9 @@ def examine() -> Iterator[Ability]:
     x86 = platform.machine() == "x86_64" and "x86_64"
     yield _either("fault clock", x86, f"it is tested on x86_64, not on {platform.machine()}", "use such a machine")
     yield from _sources()
-    pip = "pip" if find_spec("pip") else "uv pip"
     for extra, (module, purpose) in EXTRAS.items():
         found = find_spec(module) and module
-        yield _either(purpose, found, f"{module} is not installed", f"{pip} install 'kingslayer[{extra}]'")
+        yield _either(purpose, found, f"{module} is not installed", install_extra(extra))
 
 
 def _sources() -> Iterator[Ability]:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from kingslayer.extras import install_extra
 from kingslayer.team import cli_leaders, cli_tasks
 from kingslayer.team.cli_options import AS_JSON, CAN, finds_team, given, is_agent, with_team
 from kingslayer.terminal import say
@@ -147,5 +148,5 @@ def mcp(can: tuple[str, ...]) -> None:
     except ImportError as error:
         from kingslayer.errors import UsageError
 
-        raise UsageError(f"the MCP server cannot be loaded: {error}", "pip install 'kingslayer[mcp]'") from error
+        raise UsageError(f"the MCP server cannot be loaded: {error}", install_extra("mcp")) from error
     with_team(lambda team: mcp_server.serve(team, can))

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from kingslayer.errors import UsageError
+from kingslayer.extras import install_extra
 from kingslayer.terminal import say
 
 
@@ -22,6 +23,6 @@ def serve(store: Path, host: str, port: int) -> None:
     try:
         from kingslayer.harness.serve.server import serve
     except ModuleNotFoundError as error:
-        raise UsageError(f"`kingslayer serve` needs {error.name}", "pip install 'kingslayer[serve]'") from error
+        raise UsageError(f"`kingslayer serve` needs {error.name}", install_extra("serve")) from error
 
     serve(store, host, port, lambda address: say(f"Open {address}\nCtrl-C ends the server."))

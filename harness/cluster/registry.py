@@ -153,7 +153,7 @@ def find_backend(name: str) -> BackendFactory:
     try:
         found: BackendFactory = _load(BACKENDS[backend_name(name)])
     except ModuleNotFoundError as error:
-        raise UsageError(f"the backend {name} needs {error.name}", f"pip install 'kingslayer[{name}]'") from error
+        raise UsageError(f"the backend {name} needs {error.name}", f"pip install {error.name}") from error
     except KeyError:
         raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
     return found

@@ -17,6 +17,7 @@ from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.shared.builds import Build, Program
 from kingslayer.clusters.systems.shared.choices import choose, choose_release, numbers
 from kingslayer.errors import ClusterError, InternalError, UsageError
+from kingslayer.extras import install_extra
 from kingslayer.facets import Facet
 from kingslayer.protocols import FacetFactory, Node
 
@@ -170,7 +171,7 @@ class ServerSystem(ABC):
             return getattr(import_module(f"kingslayer.clusters.systems.{self.name}.{module}"), name)
         except ImportError as error:
             what = f"the client of {self.title} cannot be loaded: {error}"
-            raise UsageError(what, f"pip install 'kingslayer[{self.extra}]'") from error
+            raise UsageError(what, install_extra(self.extra)) from error
 
     async def wait(
         self, nodes: Iterable[Node], reached: Callable[[Node], Awaitable[bool]], what: str, timeout_s: float

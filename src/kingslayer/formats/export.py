@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from kingslayer.columns import Columns
 from kingslayer.errors import ClusterError, HistoryError, UsageError
+from kingslayer.extras import install_extra
 from kingslayer.formats.edn_atoms import Keyword, is_keyword
 from kingslayer.formats.edn_writer import write
 from kingslayer.formats.jepsen_maps import COMPARING, EDN, HEADER, KEYED
@@ -155,9 +156,7 @@ def write_parquet(history: History, path: Path) -> None:
         import pyarrow
         import pyarrow.parquet
     except ImportError as error:
-        raise UsageError(
-            "Parquet needs pyarrow, which is not installed", "pip install 'kingslayer[parquet]'"
-        ) from error
+        raise UsageError("Parquet needs pyarrow, which is not installed", install_extra("parquet")) from error
     events = history.events
     table = pyarrow.table(
         {

@@ -34,7 +34,7 @@ def test_a_library_that_is_missing_is_named_with_what_installs_it(
     for make in facets.values():
         with pytest.raises(UsageError, match=rf"the client of \w+ cannot be loaded: .*{library}") as missing:
             make(node, {})
-        assert missing.value.hint == f"pip install 'kingslayer[{name}]'"
+        assert f"pip install '{library}" in missing.value.hint
 
 
 def test_choices_are_held_to_what_there_is() -> None:

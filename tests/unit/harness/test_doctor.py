@@ -24,7 +24,7 @@ def test_each_missing_thing_has_its_command(tmp_path: Path, monkeypatch: pytest.
     """On a Fedora without Docker, ssh, ip and extras, the commands are those of Fedora."""
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "fedora"})
-    monkeypatch.setattr(doctor, "find_spec", lambda name: name == "pip")
+    monkeypatch.setattr(doctor, "find_spec", lambda name: None)
     (tmp_path / "probe.py").write_text("print('ip is not installed\\ninstall the package iproute2'); exit(1)")
     monkeypatch.setattr(namespaces, "__file__", str(tmp_path / "probe.py"))
     assert NetnsBackend("0").probe() == ("ip is not installed", "sudo dnf install iproute")
@@ -35,9 +35,9 @@ def test_each_missing_thing_has_its_command(tmp_path: Path, monkeypatch: pytest.
     for missing, command in {
         "no backend docker the docker command is not installed": "sudo dnf install moby-engine",
         "no backend ssh ssh is not installed": "sudo dnf install openssh-clients",
-        "no client of etcd grpc is not installed": "pip install 'kingslayer[etcd]'",
+        "no client of etcd grpc is not installed": "pip install 'grpcio>=1.60'",
     }.items():
-        assert lines[lines.index(missing) + 1] == command
+        assert lines[lines.index(missing) + 1].endswith(command)
 
 
 @pytest.mark.parametrize(

@@ -124,7 +124,7 @@ def test_jepsens_edn_looks_like_jepsens(tmp_path: Path) -> None:
 def test_parquet_without_pyarrow_says_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where pyarrow is missing, the error has the line that installs it, and no file is left."""
     monkeypatch.setitem(__import__("sys").modules, "pyarrow", None)
-    with pytest.raises(UsageError, match=r"pip install 'kingslayer\[parquet\]'"):
+    with pytest.raises(UsageError, match="pip install 'pyarrow"):
         export(Imported(History([]), "jsonl"), "parquet", tmp_path / "history.parquet")
     assert list(tmp_path.iterdir()) == []
 
