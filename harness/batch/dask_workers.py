@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, UsageError, describe
+from kingslayer.extras import install_extra
 from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import store as files
@@ -44,7 +45,7 @@ class DaskWorkers:
             from distributed import Client
             from distributed.comm import get_address_host_port
         except ImportError:
-            raise UsageError("--scheduler needs dask", "pip install 'kingslayer[dask]'") from None
+            raise UsageError("--scheduler needs dask", install_extra("dask")) from None
         for name in ("distributed", "distributed.client"):
             logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
         self._store, self._address, self._tell = store, address, tell
@@ -122,7 +123,7 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
 
 def _unpack(outcome: Outcome, packed: Mapping[str, bytes], store: Path) -> Outcome:
     """Put the files of a run into the store, and return its outcome with the new place."""
-    folder = RunFolder.create(store, outcome.config.name())
+    folder = RunFolder.create(store, Path(outcome.summary.store or "").parent.name or outcome.config.name())
     for name, data in packed.items():
         folder.write(name, zlib.decompress(data))
     summary = replace(outcome.summary, store=str(folder.path))

@@ -30,13 +30,17 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     facet once, and loses requests and replies to see whether the clients send anything twice. It takes some seconds,
     and leaves nothing behind.
     """
+    from msgspec.structs import replace
+
     from kingslayer.errors import ContractError
     from kingslayer.harness.cluster.configure import configure
-    from kingslayer.harness.cluster.registry import default_system, node_count
+    from kingslayer.harness.cluster.registry import default_system, find_system, node_count
     from kingslayer.harness.trial.run import NODES, try_system
 
     system = default_system() if system is None else system
     config = configure(system, flags | {"nodes": nodes or node_count(system) or NODES, "seed": 0})
+    if not nodes and getattr(find_system(config.system), "clients_ask_all", False):
+        config = replace(config, nodes=1)  # the other nodes would hide that a request was lost
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(found) for calls in tried for found in calls.mistakes.values())
@@ -62,4 +66,6 @@ def describe(calls: Calls) -> Sequence[str]:
 
 def _wrapped(status: str, text: str) -> list[str]:
     first = f"  {status}".ljust(_INDENT)
-    return textwrap.wrap(text, _COLUMNS, initial_indent=first, subsequent_indent=" " * _INDENT)
+    head, *quoted = text.splitlines() or [""]  # further lines are a program's output
+    lines = textwrap.wrap(head, _COLUMNS, initial_indent=first, subsequent_indent=" " * _INDENT)
+    return lines + [" " * _INDENT + line for line in quoted]

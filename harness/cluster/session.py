@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kingslayer import workloads
+from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import ContractError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
@@ -111,6 +112,7 @@ class Session:
         schedule = self.plan(config, observer)
         check_facets(config, workload, self.system)
         check_bug(config, self.system)
+        _check_rate(config)
         return Prepared(self.fill(config), workload, schedule)
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
@@ -146,6 +148,13 @@ def _workload(config: RunConfig) -> workloads.Workload:
     workload = workloads.find(config.workload)(config.options)
     check_options(config, workload)
     return workload
+
+
+def _check_rate(config: RunConfig) -> None:
+    """Refuse a run that asks for fewer operations than a verdict needs. With a schedule it may replay an anomaly."""
+    if config.rate and not config.schedule and (count := config.rate * config.time_limit_s) < OK_MIN:
+        what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives {amount(int(count), 'operation')}"
+        raise UsageError(f"{what}, and a verdict needs {OK_MIN}", "raise --rate or --time-limit")
 
 
 def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, str], observer: Observer) -> None:

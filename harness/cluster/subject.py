@@ -54,6 +54,10 @@ class ClusterSubject(Subject):
         self.config, self.schedule = config, schedule
         self._cluster, self._workload = cluster, workload
 
+    def name(self) -> str:
+        """Return what the run tests. A user's system has a name of its own, which its file or class may lack."""
+        return f"{self._cluster.system.name}-{self.config.version}-{self.config.workload}"
+
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Boot the system. After the block, record how its servers ended, and fetch their logs."""

@@ -34,6 +34,7 @@ class RunProperties(NamedTuple):
     ok_ops: str = "0"
     faults_verified: str = "0/0"
     store: str = ""
+    injected: str = ""
 
     def as_pairs(self) -> list[tuple[str, object]]:
         """Return the properties in the form of `item.user_properties`."""
@@ -41,7 +42,7 @@ class RunProperties(NamedTuple):
 
     def line(self) -> str:
         """Return the run's line in the summary that the terminal shows."""
-        faults = f"{self.faults_verified} faults verified ({self.nemesis})"
+        faults = f"{self.faults_verified} faults verified ({self.injected or 'none'})"
         line = f"{self.verdict.upper():7}  {self.test}  {int(self.ok_ops):,} ok, {faults}, {self.seconds} s"
         return visible(f"{line}  {near(Path(self.store) / REPORT)}" if self.store else line)
 
@@ -74,6 +75,7 @@ def describe(test: str, config: RunConfig, seconds: float, result: Result | None
         ok_ops=str(result.summary.ops.ok),
         faults_verified=f"{sum(fault.verified for fault in faults)}/{len(faults)}",
         store=str(result.folder.path),
+        injected=",".join(sorted({fault.kind for fault in faults})),
     )
 
 

@@ -24,7 +24,7 @@ def test_example(tmp_path: Path) -> None:
 
 @pytest.mark.netns
 @pytest.mark.parametrize(
-    ("system", "proofs"), [("kv_system:Kv", ["cas", "write"]), ("redlock --nodes=1", ["acquire", "try_acquire"])]
+    ("system", "proofs"), [("kv_system:Kv", ["cas", "write"]), ("redlock", ["acquire", "try_acquire"])]
 )
 def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None:
     """`kingslayer try` proves that the clients of the example and of a shipped system send nothing twice."""

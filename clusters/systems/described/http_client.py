@@ -91,8 +91,9 @@ def operations_of(
     if facet == "register":
         methods[CREATE] = methods["cas"]
     require_keys(raw, methods, required, where)
-    if isinstance(raw.get("campaign"), dict) and LEASE in raw["campaign"].get("result", ()):
-        known = [*known, f"leadership.{LEASE}"]
+    match raw:
+        case {"campaign": {"result": dict(fields)}} if LEASE in fields:
+            known = [*known, f"leadership.{LEASE}"]
     return {name: Operation(methods[name], each, defaults, known, f"{where} {name}") for name, each in raw.items()}
 
 

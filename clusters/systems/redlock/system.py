@@ -27,6 +27,7 @@ class Redlock(UpgradeSystem):
     program = PROGRAM
     default_version = staticmethod(default_version)
     clients: ClassVar = {"lock": "RedlockLock"}
+    clients_ask_all = True
     port = PORT
     extra = "redis"
 

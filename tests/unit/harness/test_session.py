@@ -177,6 +177,19 @@ def test_a_verdict_does_not_wait_for_its_report(
     assert told in observer.warnings[-1]
 
 
+def test_a_rate_that_is_too_low_for_a_verdict_is_refused(tmp_path: Path) -> None:
+    """Nothing is started or stored."""
+    with pytest.raises(UsageError, match="gives 5 operations, and a verdict needs 10"):
+        run(config(time_limit_s=10, rate=0.5), tmp_path, Silent())
+    assert not any(tmp_path.iterdir())
+
+
+def test_a_run_is_stored_under_the_name_of_its_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is not the name of its class or of its file."""
+    monkeypatch.setattr(Memory, "name", "my-db")
+    assert run(config(time_limit_s=0.1), tmp_path, Silent()).folder.path.parent.name == "my-db-1-register"
+
+
 def test_machines_that_cannot_be_removed_hide_no_verdict(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

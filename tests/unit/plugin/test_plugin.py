@@ -158,13 +158,13 @@ def test_inconclusive_fails_the_test(pytester: pytest.Pytester) -> None:
     """A run in which hardly any operation succeeded fails the test."""
     pytester.makepyfile("""
         def test_few(run_workload):
-            run_workload(time_limit=0.3, rate=10, nemesis="none")
+            run_workload("lock", time_limit=0.1, concurrency=1, nemesis="none", options={"keys": "1"})
     """)
     result = pytester.runpytest(*MEMORY)
     result.assert_outcomes(failed=1)
     said = [
         "E * kingslayer.errors.Inconclusive: ERROR: this run cannot be judged*",
-        "E *, and a verdict needs 10.",
+        "E *, and a verdict needs 10*",
         "ERROR * 0/0 *",
     ]
     result.stdout.fnmatch_lines(said)

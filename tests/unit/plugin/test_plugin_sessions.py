@@ -111,7 +111,7 @@ def test_suite(pytester: pytest.Pytester) -> None:
     result = pytester.runpytest(*SUITE, *MEMORY, "-k", "(register or set) and not txn")
     result.assert_outcomes(passed=2, deselected=result.parseoutcomes()["deselected"])
     result.stdout.fnmatch_lines([f"*test_workload?{workload}? PASSED*" for workload in ("register", "set")])
-    result.stdout.re_match_lines([r"VALID .* 2/2 faults verified \((?=.*kill)(?=.*pause)(?=.*partition).*\)"] * 2)
+    result.stdout.re_match_lines([r"VALID .* 2/2 faults verified \(\w+,\w+\)"] * 2)
     chosen = pytester.runpytest(*SUITE, *MEMORY, "-k", "register and not txn", "--cluster-nemesis=kill")
     chosen.stdout.fnmatch_lines(["VALID *test_workload?register? * 2/2 faults verified (kill)*"])
 

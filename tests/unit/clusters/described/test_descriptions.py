@@ -62,6 +62,8 @@ MISTAKES = {
     REGISTER + "read = { request = 'GET /', no = 404, fail = [404] }": "under both no and fail",
     REGISTER + "read = { request = 'GET /', json = 1, body = '' }": "more than one of",
     REGISTER + "read = { request = 'GET /', headers = { A = \"1\\r\\nB: 2\" } }": "cannot be sent",
+    "[client]\nport = 1\n[client.election]\nrenew = 'PUT /'\nresign = 'PUT /'\n"
+    "campaign = { request = 'PUT /', result = 5 }\nleader = 'GET /'": "campaign result: expected a string or a table",
     f"{ETCD}[status]\natomic = true": "needs request and role",
     f"{ETCD}[status]\nrequest = 'GET :1/'\nrole = '/role'\natomic = true": "has no term",
 }
