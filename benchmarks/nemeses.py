@@ -125,6 +125,7 @@ async def measure(session: Session, config: RunConfig, faults: str, rounds: int)
     possible = [name for name, each in FAMILIES.items() if not each.why_impossible(session.backend, session.system)]
     possible = [name for name in possible if name != "upgrade"]  # the session has only one version
     possible = [name for name in possible if not family(name).needs_relays]  # see benchmarks/relay.py
+    possible = [name for name in possible if not family(name).waits]  # see benchmarks/points.py
     possible = [name for name in possible if not faults or name in faults.split(",")]
     async with session.cluster(config, asyncio.Event(), parts_for(possible)) as cluster:
         await cluster.boot()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Literal
@@ -46,7 +46,9 @@ class Family:
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
         may_use: parts that it acts on where the backend has them.
+        interval_s: the longest default of --interval, in runs that have only such families.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
+        check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
     """
 
     name: str
@@ -62,7 +64,9 @@ class Family:
     why_not_in_all: str = ""
     uses: tuple[str, ...] = ()
     may_use: tuple[str, ...] = ()
+    interval_s: float = math.inf
     decides: tuple[str, ...] = ()
+    check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
 
     @property
     def needs_client_processes(self) -> bool:

@@ -33,6 +33,8 @@ from kingslayer.parts import Hit, Points, Site
 from kingslayer.protocols import Cluster, Node
 
 WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
+INTERVAL_S: Final = 3.0
+"""A run has many sites to go through, and a fault at a point need not last."""
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """Sites that are visited in this time are in steady use."""
@@ -66,6 +68,10 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
             re.compile(self.pattern)
         except (re.error, RecursionError, OverflowError) as error:
             raise ValueError(f"pattern {self.pattern!r} is no regular expression: {error}") from None
+
+    def watched(self) -> str:
+        """Return the pattern of the sites that the nodes are to watch."""
+        return self.pattern
 
 
 class Stage(NamedTuple):
@@ -158,7 +164,7 @@ class AtPoint:
     async def _look(self) -> list[Stage]:
         """Begin to watch the servers, and return what to wait for."""
         params = self._params
-        await every((points.watch(params.pattern) for points in self._points.values()), "watch for points")
+        await every((points.watch(params.watched()) for points in self._points.values()), "watch for points")
         if params.site:
             return [Stage(1.0, self._nth, params.site)]
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
@@ -194,10 +200,10 @@ class AtPoint:
         return self.hits
 
     async def _disarm(self) -> None:
-        await every((points.disarm() for points in self._points.values()), "disarming of points")
-
         async def look() -> list[str]:
-            return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if not hit.done]
+            was_done = {name for name, hit in self.hits.items() if hit.done}
+            await every((points.disarm() for points in self._points.values()), "disarming of points")
+            return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if name not in was_done]
 
         await until(look, "the action at a point did not end", LOGS, looks_max=DONE_LOOKS)
 
@@ -207,4 +213,4 @@ class AtPoint:
 
     def _decided(self) -> dict[str, Any]:
         first = next(iter(self.hits.values()))
-        return {"nodes": list(self.hits), "site": first.site, "nth": first.nth, "hits": msgspec.to_builtins(self.hits)}
+        return {"nodes": list(self.hits), "site": first.site, "hits": msgspec.to_builtins(self.hits)}

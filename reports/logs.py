@@ -7,7 +7,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+import msgspec
 
 from kingslayer.reports import words
 
@@ -23,6 +25,14 @@ _STAMP: Final = re.compile(
     r"(?:[.,](?P<fraction>\d+))?(?:Z|[+-]\d\d:?\d\d)?"
 )
 """ISO 8601, and the forms of Go, log4j and Redis."""
+_KEYS: Final = (
+    ("msg", "message", "@message"),
+    ("level", "@level", "severity", "levelname", "log.level"),
+    ("ts", "time", "timestamp", "@timestamp"),
+)
+"""What logging libraries call the message, the level and the time of a line in JSON."""
+_MILLISECONDS_MAX: Final = 1e14
+"""A time that is a number counts seconds since 1970, or milliseconds if it is too large for that."""
 
 
 class Line(NamedTuple):
@@ -32,13 +42,15 @@ class Line(NamedTuple):
         time_s: since the start of the run; negative while the cluster boots.
         is_stamped: the line has a time of its own. Otherwise it has that of the line before it.
         node: that wrote it.
-        text: without its time.
+        text: without its time. Of a line in JSON, its level and its message.
+        fields: the rest of a line in JSON, which pages fold.
     """
 
     time_s: float
     is_stamped: bool
     node: str
     text: str
+    fields: str = ""
 
 
 def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
@@ -56,8 +68,10 @@ def merge(logs: Logs, epoch_ns: int, duration_s: float) -> list[Line]:
 
 def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[Line]:
     """Yield the lines of one log. A time far outside of the run comes from a wrong clock, and is ignored."""
-    parsed = [_parsed(line[: 2 * _LINE_CHARS_MAX]) for line in text.split("\n") if line.strip()]
-    stamps_s = [stamp_s - epoch_s for stamp_s, _ in parsed if stamp_s is not None] or [0.0]
+    parsed = [
+        _of_json(line) or (*_parsed(line[: 2 * _LINE_CHARS_MAX]), "") for line in text.split("\n") if line.strip()
+    ]
+    stamps_s = [stamp_s - epoch_s for stamp_s, *_ in parsed if stamp_s is not None] or [0.0]
 
     def fits(time_s: float) -> bool:
         return -_ZONE_S / 2 <= time_s <= duration_s + _ZONE_S / 2
@@ -66,10 +80,27 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
     zone_s = max(zones_s, key=lambda zone_s: sum(fits(each - zone_s) for each in stamps_s))
     time_s = min(0.0, next((each - zone_s for each in stamps_s if fits(each - zone_s)), 0.0))
-    for stamp_s, rest in parsed:
+    for stamp_s, rest, fields in parsed:
         own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
         time_s = own_s if fits(own_s) else time_s
-        yield Line(round(time_s, 6), fits(own_s), node, words.cut(rest, _LINE_CHARS_MAX))
+        text = words.cut(rest, _LINE_CHARS_MAX)
+        yield Line(round(time_s, 6), fits(own_s), node, text, words.cut(fields, max(_LINE_CHARS_MAX - len(text), 100)))
+
+
+def _of_json(line: str) -> tuple[float | None, str, str] | None:
+    """Return the time of a line in JSON, its level and message, and its other fields; None for any other line."""
+    try:
+        fields = msgspec.json.decode(line, type=dict[str, Any]) if line.startswith("{") else {}
+        message, level, stamp = (next((fields.pop(key) for key in keys if key in fields), None) for keys in _KEYS)
+        rest = " ".join(f"{name}={msgspec.json.encode(item).decode()}" for name, item in fields.items())
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return None
+    if not isinstance(message, str):
+        return None
+    stamp_s, _ = _parsed(line[: 2 * _LINE_CHARS_MAX] if stamp is None else str(stamp))
+    if isinstance(stamp, int | float) and 0 < stamp < _MILLISECONDS_MAX:
+        stamp_s = stamp / 1000 if stamp > _MILLISECONDS_MAX / 1000 else stamp
+    return stamp_s, f"{level.upper()} {message}" if isinstance(level, str) else message, rest
 
 
 def _parsed(line: str) -> tuple[float | None, str]:
@@ -78,7 +109,7 @@ def _parsed(line: str) -> tuple[float | None, str]:
     whole_s = _seconds(found["day"], found["time"]) if found else None
     if found is None or whole_s is None:
         return None, line.rstrip()
-    rest = (line[: found.start()] + line[found.end() :]).replace('"ts":"",', "", 1)
+    rest = line[: found.start()] + line[found.end() :]
     return whole_s + float(f"0.{found['fraction'] or 0}"), rest.strip()
 
 

@@ -133,7 +133,7 @@ def _compactions_by_faults(history: History) -> Iterator[tuple[int, int]]:
     for op in history.non_client_events if faults else ():
         if (op.f, op.type) == (INJECT, "invoke") and op.key in faults:
             params = faults[op.key]
-            if params.get("action", "compact") == "compact":
+            if params.get("during", params.get("action", "compact")) == "compact":
                 yield op.index, params.get("evidence", {}).get("compacted", sys.maxsize)
 
 

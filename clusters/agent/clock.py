@@ -57,7 +57,7 @@ class Clock(Part):
                 readings[name] = {"offset_ns": told - now, "error_ns": error_ns, "wanted_ns": skew.at(now)}
             return {"pid": target.pid, "intact": target.intact(), "readings": readings}
 
-        looks: list[dict[str, Any]] = ptrace.in_child(lambda: for_each(targets, look)) if targets else []
+        looks: list[dict[str, Any]] = self._tracing(lambda: for_each(targets, look)) if targets else []
         return looks
 
     def restore(self) -> str:
@@ -68,7 +68,7 @@ class Clock(Part):
             targets = those(self._targets(image), lambda target: not target.intact())
             if targets:
                 for_each(those(targets, Target.patched), lambda target: target.update(Skew(), Skew()))
-                ptrace.in_child(lambda: for_each(targets, Target.restore))
+                self._tracing(lambda: for_each(targets, Target.restore))
         trouble, self.trouble = self.trouble, ""
         return trouble
 
@@ -77,7 +77,7 @@ class Clock(Part):
         assert self.image is not None
         targets = self._targets(self.image)
         if fresh := those(targets, lambda target: not target.patched()):
-            ptrace.in_child(lambda: for_each(fresh, Target.patch))
+            self._tracing(lambda: for_each(fresh, Target.patch))
         realtime, monotonic = (self.skews.get(name, Skew()) for name in CLOCKS)
         for_each(targets, lambda target: target.update(realtime, monotonic))
         self.next_look_s = time.monotonic() + LOOK_S
@@ -110,6 +110,10 @@ class Clock(Part):
     def condition(self) -> dict[str, list[str]]:
         skewed = those(self._targets(self.image), lambda target: not target.intact()) if self.image else []
         return {"clocks": [f"{len(skewed)} processes that see a skewed time"] if skewed else []}
+
+    def _tracing(self, function: Callable[[], Any]) -> Any:
+        with self.machine.untraced():
+            return ptrace.in_child(function)
 
     def _targets(self, image: Image) -> list[Target]:
         if not self.steps:

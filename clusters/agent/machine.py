@@ -41,6 +41,8 @@ class Machine:
             is the negative number of the signal that killed it.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
         spawn: starts a child of the agent; see rights.spawn.
+        stopped: called with the id and the status of each thread that the agent traces, when it stops.
+        untraced: returns a context in which the agent traces no thread, so that another process can.
         image: a descriptor of the last server's root folder, if that is an image. It keeps the image mounted when the
             server dies, because unmounting flushes the node's disk, and a power failure must not.
     """
@@ -58,6 +60,8 @@ class Machine:
         self.ends: list[tuple[int, int]] = []
         self.stalls: list[tuple[int, int]] = []
         self.spawn: Callable[..., subprocess.Popen[bytes]] = spawn
+        self.stopped: Callable[[int, int], None] = lambda thread, status: None
+        self.untraced: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
         self.image: int | None = None
 
     @functools.cached_property
@@ -88,7 +92,9 @@ class Machine:
                 pid, status = os.waitpid(-1, os.WNOHANG)
                 if not pid:
                     return
-                if self.server is not None and pid == self.server.pid:
+                if os.WIFSTOPPED(status):
+                    self.stopped(pid, status)
+                elif self.server is not None and pid == self.server.pid:
                     self.server.returncode = code = os.waitstatus_to_exitcode(status)
                     self.server = None
                     if not (-code in self.sent if code < 0 else self.sent - {signal.SIGSTOP, signal.SIGCONT}):

@@ -65,6 +65,36 @@ def ptrace(request: int, tid: int, address: int = 0, data: Any = 0) -> None:
         raise OSError(number, os.strerror(number))
 
 
+def seize(pid: int, tid: int, options: int) -> bool:
+    """Begin to trace a thread, without stopping it; return False if it has ended.
+
+    Raises:
+        Refused: that is not allowed.
+    """
+    try:
+        ptrace(SEIZE, tid, 0, options)
+    except OSError as error:
+        if error.errno == errno.ESRCH or _ended(pid, tid):
+            return False
+        raise Refused(
+            f"process {pid} cannot be traced: {error.strerror}; that needs CAP_SYS_PTRACE or root, "
+            "and no other program may trace it"
+        ) from None
+    return True
+
+
+def registers_of(tid: int, architecture: Architecture) -> Any:
+    """Return the registers of a stopped thread."""
+    values = (ctypes.c_ulonglong * architecture.registers)()
+    _exchange(GETREGSET, tid, values)
+    return values
+
+
+def _exchange(request: int, tid: int, values: Any) -> None:
+    vector = (ctypes.c_size_t * 2)(ctypes.addressof(values), ctypes.sizeof(values))
+    ptrace(request, tid, NT_PRSTATUS, ctypes.addressof(vector))
+
+
 def peek(memory: int, size: int, place: int) -> bytes:
     """Read a process's memory.
 
@@ -138,17 +168,11 @@ class Stopped:
 
     def _seize(self, tid: int) -> bool:
         """Ask a thread to stop; return False if it has ended."""
-        try:
-            ptrace(SEIZE, tid, 0, TRACESYSGOOD)
-            ptrace(INTERRUPT, tid)
-        except OSError as error:
-            if error.errno == errno.ESRCH or _ended(self.pid, tid):
-                return False
-            raise Refused(
-                f"process {self.pid} cannot be traced: {error.strerror}; that needs CAP_SYS_PTRACE or root, "
-                "and no other program may trace it"
-            ) from None
-        return True
+        with contextlib.suppress(ProcessLookupError):
+            if seize(self.pid, tid, TRACESYSGOOD):
+                ptrace(INTERRUPT, tid)
+                return True
+        return False
 
     def _wait(self, tid: int) -> bool:
         """Wait until a thread has stopped; return False if it has ended. Signals on their way are delivered first."""
@@ -164,16 +188,10 @@ class Stopped:
 
     def registers(self, tid: int) -> Any:
         """Return a thread's registers."""
-        values = (ctypes.c_ulonglong * self.architecture.registers)()
-        self._exchange(GETREGSET, tid, values)
-        return values
+        return registers_of(tid, self.architecture)
 
     def set_registers(self, tid: int, values: Any) -> None:
-        self._exchange(SETREGSET, tid, values)
-
-    def _exchange(self, request: int, tid: int, values: Any) -> None:
-        vector = (ctypes.c_size_t * 2)(ctypes.addressof(values), ctypes.sizeof(values))
-        ptrace(request, tid, NT_PRSTATUS, ctypes.addressof(vector))
+        _exchange(SETREGSET, tid, values)
 
     def step(self, tid: int, done: Callable[[int], bool]) -> None:
         """Let one thread run, instruction by instruction, until `done` returns True for it, for at most STEPS_MAX.

@@ -28,7 +28,7 @@ from kingslayer.protocols import Node, Unavailable
 FOLDER = "/var/lib/kingslayer"  # a volume, since databases may not work on the image's own file system
 CAPABILITIES = {
     **dict.fromkeys(("links", "packets"), "NET_ADMIN"),
-    **dict.fromkeys(("clock", "file_points"), "SYS_PTRACE"),
+    **dict.fromkeys(("clock", "file_points", "function_points"), "SYS_PTRACE"),
     "disk": "SYS_ADMIN",
 }
 """What the agent needs for a part of a node, beyond the usual capabilities of a container. The server gets none."""

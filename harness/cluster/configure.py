@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -13,6 +14,7 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.config import OPTIONS, RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.cluster.registry import node_count, split_system
+from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.option import Option
@@ -76,4 +78,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
 def in_turn_s(config: RunConfig) -> float:
     """Return the workload's interval of faults; or a shorter one, so that each family has its turn if there is time."""
     faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), int(config.time_limit_s / FAULT_S_MIN)))
-    return min(workloads.interval_s(config.workload), round(config.time_limit_s / (faults + 1), 3))
+    suited_s = max(
+        (FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis), default=math.inf
+    )
+    return min(workloads.interval_s(config.workload), suited_s, round(config.time_limit_s / (faults + 1), 3))

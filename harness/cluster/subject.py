@@ -24,6 +24,7 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.history import History
+from kingslayer.nemesis.schedule.run_plan import check_servers
 from kingslayer.op import FINAL, RUN, STATUS
 from kingslayer.protocols import Client
 from kingslayer.quoting import command_line
@@ -63,6 +64,7 @@ class ClusterSubject(Subject):
         """Boot the system. After the block, record how its servers ended, and fetch their logs."""
         cluster, system = self._cluster, self._cluster.system
         await self._boot(run)
+        await check_servers(self.schedule, cluster)
         self._watcher = nemesis.MomentWatcher(cluster.nodes, system.logs)
         self._faults = nemesis.Nemesis(cluster, self._watcher) if self.schedule.steps else None
         if settings := getattr(system, "drawn", {}):

@@ -21,14 +21,14 @@ from kingslayer.errors import Definite, OpError
 from kingslayer.nemesis.families.power import Power, PowerParams
 from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.measure import every
-from kingslayer.nemesis.points import WHY_NOT_IN_ALL, AtPoint, PointParams, Stage
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, Stage
 from kingslayer.nemesis.targets import pick
 from kingslayer.protocols import Cluster, HasAdministration
 
 Action = Literal["kill", "power", "tear", "fail", "delay"]
-During = Literal["work", "start", "defragment", "snapshot"]
+During = Literal["work", "start", "compact", "defragment", "snapshot"]
 ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "power", "tear", "fail", "delay")
-DURING: Final[dict[During, int]] = {"work": 7, "start": 1, "defragment": 1, "snapshot": 1}
+DURING: Final[dict[During, int]] = {"work": 10, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
 """With their weights in a plan."""
 
 
@@ -77,19 +77,19 @@ class CrashPoint(AtPoint):
             self._during = "work"
 
     async def inject(self) -> dict[str, Any]:
-        """See AtPoint. A restart is a fault even if no point comes."""
+        """See AtPoint. What was asked of the servers is a fault even if no point comes."""
         try:
-            decided = await super().inject() | self._notes
+            decided = await super().inject() | self._notes | {"nth": next(iter(self.hits.values())).nth}
         except Definite as missed:
-            if self._during != "start":
+            if self._during == "work":
                 raise
-            decided = {"note": f"only restarted: {missed}"}
+            decided = {"hits": {}, "note": str(missed)}
         finally:
             await self._end_work()
         if self._action == "power" and self.hits:
             self._power = Power(self._cluster, PowerParams("one", tuple(self.hits)))
             await self._power.cut()
-        return decided | {"during": self._during} | ({"nodes": self._params.nodes} if self._during == "start" else {})
+        return decided | {"during": self._during} | ({} if self._during == "work" else {"nodes": self._params.nodes})
 
     async def verify(self) -> dict[str, Any]:
         return (await self._power.verify() if self._power else {}) | await super().verify()
@@ -138,10 +138,11 @@ FAMILY = Family(
     params=CrashPointParams,
     choose=choose,
     build=CrashPoint,
-    effects=(Effect.RESTARTS,),
+    effects=(Effect.RESTARTS, Effect.COMPACTS),
     holds=("servers",),
     why_not_in_all=WHY_NOT_IN_ALL,
     uses=("file_points",),
     may_use=("disk",),
+    interval_s=INTERVAL_S,
     decides=("site", "nth"),
 )

@@ -7,13 +7,17 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from msgspec.structs import replace
+
 from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.families import FAMILIES, family
+from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.schedule import file, language
 from kingslayer.nemesis.schedule.moments import LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
-from kingslayer.protocols import CLIENT_PROCESSES, Backend, HasStatus, System
+from kingslayer.nemesis.targets import placed
+from kingslayer.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
 
 CONNECTIONS: Final = "connections"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
@@ -61,6 +65,24 @@ def plan_run(config: RunConfig, missing: Collection[str] = ()) -> Schedule:
     Raises:
         UsageError: there is no such family, or a file is wrong.
     """
+    schedule = _planned(config, missing)
+    return _limited(schedule, config) if config.points else schedule
+
+
+def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
+    """Give the pattern of --points to the faults at points that have neither a site nor a pattern."""
+    at_points = {name for name, each in FAMILIES.items() if issubclass(each.params, PointParams)}
+    if at_points.isdisjoint((*config.nemesis, *families_of(schedule))):
+        raise UsageError("--points needs a fault at points", f"add {' or '.join(sorted(at_points))} to --nemesis")
+    steps = list(schedule.steps)
+    for at, step in enumerate(steps):
+        if step.kind in at_points and not step.params.keys() & {"site", "pattern"}:
+            steps[at] = replace(step, params=step.params | {"pattern": config.points})
+            file.check(steps[at], config.node_names())
+    return Schedule(tuple(steps))
+
+
+def _planned(config: RunConfig, missing: Collection[str]) -> Schedule:
     nodes = config.node_names()
     if config.schedule:
         return file.load(Path(config.schedule), nodes)
@@ -85,6 +107,19 @@ def plan_run(config: RunConfig, missing: Collection[str] = ()) -> Schedule:
 def families_of(schedule: Schedule) -> list[str]:
     """Return the families of a schedule's faults, each once."""
     return list(dict.fromkeys(step.kind for step in schedule.steps))
+
+
+async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
+    """Check that the servers of a booted cluster can have the faults of a run.
+
+    Raises:
+        UsageError: one is not possible.
+    """
+    nodes = list(cluster.nodes)
+    for each in map(family, families_of(schedule)):
+        if each.check_servers:
+            steps = (step for step in schedule.steps if step.kind == each.name)
+            await each.check_servers(cluster, [each.check(placed(step.params, nodes[0]), nodes) for step in steps])
 
 
 def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, system: System) -> None:

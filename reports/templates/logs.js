@@ -25,7 +25,7 @@ class Logs {
     if (filters === this.#filters && at === this.#at) return;
     if (filters !== this.#filters) {
       $("#search").value = search;
-      this.chosen = this.lines.filter(([, , by, text]) => (!node || by === node) && text.toLowerCase().includes(search.toLowerCase()));
+      this.chosen = this.lines.filter(([, , by, ...texts]) => (!node || by === node) && texts.join(" ").toLowerCase().includes(search.toLowerCase()));
     }
     [this.#filters, this.#at] = [filters, at];
     const middle = firstWhere(this.chosen.length, (place) => this.chosen[place][0] > at);
@@ -44,8 +44,11 @@ class Logs {
     list.scrollTop = after[0].offsetTop - list.clientHeight / 2;
   }
 
-  #item([at, isStamped, node, text]) {
+  #item([at, isStamped, node, text, fields]) {
     const onclick = () => getSelection().isCollapsed && this.view.moveCursor(at);
-    return element("li", { onclick }, element("b", {}, `${isStamped ? this.view.time(at) : "no time"} ${node} `), text);
+    const open = Boolean(this.view.search) && !text.toLowerCase().includes(this.view.search.toLowerCase());
+    const summary = element("summary", { title: "the other fields of this line" }, "fields");
+    const folded = fields ? [" ", element("details", { open, onclick: (event) => event.stopPropagation() }, summary, fields)] : [];
+    return element("li", { onclick }, element("b", {}, `${isStamped ? this.view.time(at) : "no time"} ${node} `), text, ...folded);
   }
 }

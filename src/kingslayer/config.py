@@ -70,7 +70,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             "SECONDS",
             least=0.01,
             most=RUN_S_MAX,
-            by_default="6; 3 where leases expire; less in short runs",
+            by_default="6; 3 where leases expire, and at points; less in short runs",
         ),
     ] = 6.0
     seed: Annotated[int, Option("Seed of all random choices.", by_default="a new one")] = 0
@@ -112,6 +112,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         int, Option("Number of separate processes that hold the clients. By default none.", least=0, most=99)
     ] = 0
     schedule: Annotated[str, Option("Inject exactly the faults of this schedule.json.", "FILE")] = ""
+    points: Annotated[
+        str, Option("The sites that crash-point and function-point may hit, such as rename or defrag.", "REGEX")
+    ] = ""
     facets: Annotated[
         dict[str, str],
         Option(

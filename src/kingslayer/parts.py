@@ -374,11 +374,21 @@ class Points(Protocol):
         """Return the visit that was held since `watch`."""
 
     async def disarm(self) -> None:
-        """Hold no later visit. An action that has begun is completed."""
+        """Hold no later visit. An action that has begun is completed; call this again when it is done."""
 
 
 class FilePoints(Points, Protocol):
     """Points in the system calls that change the files in the node's folder. These are counted all the time."""
+
+
+class FunctionPoints(Points, Protocol):
+    """Points at the entries of a Go server's functions. The empty pattern stands for those that its makers wrote.
+
+    Visits are seen from `watch` to `disarm`: one to each function, and one more whenever it is armed.
+    """
+
+    async def count(self, pattern: str) -> int | None:
+        """Return how many functions of the server match a pattern; None if it is no Go program, or dead."""
 
 
 # --- all parts -------------------------------------------------------------------------------------------------------
@@ -397,6 +407,7 @@ class Parts(Protocol):
     flush_delay: FlushDelay
     files: Files
     file_points: FilePoints
+    function_points: FunctionPoints
 
 
 PARTS: Final[Mapping[str, type]] = get_type_hints(Parts)

@@ -27,7 +27,7 @@ from kingslayer.protocols import Backend, Unavailable
 from tests.integration.clock_servers import PYTHON, Server
 
 BACKENDS: dict[str, Callable[[str], Backend]] = {"docker": DockerBackend, "netns": NetnsBackend}
-USUAL = PARTS.keys() - {"disk", "flush_delay", "file_points"}
+USUAL = PARTS.keys() - {"disk", "flush_delay", "file_points", "function_points"}
 """The parts that every node has, unless a test asks for others."""
 Body = Callable[..., Awaitable[Any]]
 

@@ -74,7 +74,7 @@ def started_at(pid: int) -> str | None:
 
 def test_every_kind_of_fault_is_tried() -> None:
     """The next test covers every family of faults."""
-    on_servers = {"admin", "upgrade", "crash-point"}  # they change only servers and their data, as a kill does
+    on_servers = {"admin", "upgrade", "crash-point", "function-point"}  # they change only servers and their data
     in_harness = {name for name, each in FAMILIES.items() if each.needs_relays}  # a relay ends with its process
     assert sorted(kind for faults in TOGETHER for kind in faults) == sorted(FAMILIES.keys() - on_servers - in_harness)
 

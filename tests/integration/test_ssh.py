@@ -22,9 +22,10 @@ from kingslayer.clusters.backends.ssh.connection import Connection
 from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
 from kingslayer.clusters.backends.ssh.machine import clean
 from kingslayer.clusters.packages.foreign_image import unpack_image
+from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.cluster.reach import LISTENING, ports, unreachable
 from kingslayer.protocols import Node
-from tests.integration import test_backends, test_clients_links, test_processes
+from tests.integration import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
 from tests.integration.conftest import USUAL
 from tests.integration.ssh_hosts import docker, ssh_hosts
 from tests.integration.test_foreign_images import lives_in_its_image
@@ -93,6 +94,24 @@ def test_nodes_are_like_those_of_other_backends(hosts: Hosts, body: Body, nodes:
     async def main() -> None:
         try:
             await body(backend, await backend.up([f"n{number + 1}" for number in range(nodes)], [], USUAL))
+        finally:
+            await backend.down()
+
+    asyncio.run(main())
+    assert_empty(hosts)
+
+
+@pytest.mark.long
+def test_points_work_as_on_other_backends(hosts: Hosts) -> None:
+    """Calls are held, torn and failed, and a Go server is held in a function."""
+    paths = asyncio.run(Etcd().install())
+
+    async def main() -> None:
+        backend = connected(NAMES[0])
+        try:
+            nodes = await backend.up(["n1"], paths, ["file_points", "function_points", "clock"])
+            await test_file_points.every_action(backend, nodes)
+            await test_function_points.held_and_killed(backend, nodes)
         finally:
             await backend.down()
 

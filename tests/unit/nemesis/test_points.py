@@ -5,14 +5,17 @@ from __future__ import annotations
 import selectors
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.agent.file_points import site_of
 from kingslayer.clusters.agent.processes import Refused
+from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.history import FaultWindow
 from kingslayer.nemesis import family, parts_for
 from kingslayer.nemesis.points import Stage, stages
+from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.parts import Site
 from kingslayer.reports.faults import fault_text
 
@@ -58,6 +61,17 @@ def test_wrong_parameters_are_refused(wrong):
     """The message names the parameter."""
     with pytest.raises(UsageError, match=next(iter(wrong))):
         family("crash-point").check({"target": "one", "nodes": ["n1"], "action": "kill"} | wrong, ["n1"])
+
+
+def test_the_option_points_is_the_pattern_of_faults_at_points():
+    """It changes nothing else in the plan. Without such a fault, or if it is no regular expression, it is refused."""
+    config = RunConfig(system="etcd", nemesis=("kill", "function-point"), points="raft")
+    limited, plain = plan_run(config).steps, plan_run(replace(config, points="")).steps
+    for step, before in zip(limited, plain, strict=True):
+        assert step.params == before.params | ({} if step.kind == "kill" else {"pattern": "raft"})
+    for wrong, said in (({"nemesis": ("kill",)}, "needs a fault at points"), ({"points": "("}, "no regular expr")):
+        with pytest.raises(UsageError, match=said):
+            plan_run(replace(config, **wrong))
 
 
 def test_a_kernel_without_user_notification_is_refused(monkeypatch):

@@ -115,6 +115,20 @@ def test_logs_are_merged_in_the_time_of_the_run(line: str) -> None:
     assert [each.is_stamped for each in found] == [True, False] * 3
 
 
+@pytest.mark.parametrize(
+    ("line", "text", "fields"),
+    [
+        ('{"level":"warn","ts":"2026-03-14T09:00:01.5Z","msg":"slow","took":"1s","n":2}', "WARN slow", 'took="1s" n=2'),
+        (f'{{"@message":"up","time":{EPOCH_NS // 10**6 + 1500}}}', "up", ""),
+        ('{"at":"2026-03-14T09:00:01.5Z","code":3}', '{"at":"","code":3}', ""),
+        ('{"ts":"2026-03-14T09:00:01.5Z","msg":"cut of', '{"ts":"","msg":"cut of', ""),
+    ],
+)
+def test_a_line_in_json_is_shown_as_level_and_message(line: str, text: str, fields: str) -> None:
+    """Its other fields are kept apart. A line without a message, or one that is cut off, stays as it is."""
+    assert merge({"n1": {"log": line}}, EPOCH_NS, 30) == [(1.5, True, "n1", text, fields)]
+
+
 def test_a_guilty_key_that_is_too_long_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit on the size holds all the same, and the note does not claim that the key is complete."""
     monkeypatch.setattr(excerpt, "_OPERATIONS_CHARS_MAX", 10_000)

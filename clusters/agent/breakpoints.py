@@ -1,0 +1,157 @@
+"""Breakpoints in a running process on x86_64. The agent itself traces its threads, and its loop reports their stops.
+
+A breakpoint is one byte, so it can be set while threads run. It is removed when the first thread reaches it, so busy
+code is not slowed down. If the agent is killed, the server ends with it, so no breakpoint is left without a tracer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import signal
+import time
+from typing import TYPE_CHECKING
+
+from kingslayer.clusters.agent.architectures import X86_64
+from kingslayer.clusters.agent.condition import lines
+from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.ptrace import (
+    CONT,
+    DETACH,
+    EVENT_STOP,
+    INTERRUPT,
+    TIMEOUT_S,
+    peek,
+    poke,
+    ptrace,
+    registers_of,
+    seize,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+POKE_USER, LISTEN = 6, 0x4208
+FOLLOW_THREADS_AND_EXEC, EVENT_EXEC = 8 | 16, 4
+TRAP = 0xCC
+PAGE_BYTES = 4096
+PAUSE_S = 0.0005
+
+
+class Breakpoints:
+    """The breakpoints of one process. They are in its code only between `attach` and `detach`.
+
+    Args:
+        pid: the process.
+        reached: called with the address and the thread when a breakpoint is reached. If it returns True, the thread
+            stands there until `resume`.
+    """
+
+    def __init__(self, pid: int, reached: Callable[[int, int], bool]) -> None:
+        self.pid, self.reached = pid, reached
+        self.memory = os.open(f"/proc/{pid}/mem", os.O_RDWR)
+        self.wanted: set[int] = set()
+        self.originals: dict[int, int] = {}  # of removed ones, too: a thread may have reached one just before
+        self.attached = False
+
+    def attach(self) -> None:
+        """Trace every thread, and put the breakpoints in.
+
+        Raises:
+            Refused: the process cannot be traced.
+        """
+        self.attached = True
+        known: set[int] = set()
+        while new := self._threads() - known:  # a thread that is not traced yet may start others
+            known |= new
+            for tid in new:
+                try:
+                    seize(self.pid, tid, FOLLOW_THREADS_AND_EXEC)
+                except Refused:
+                    if not self._is_ours(tid):  # else a traced thread has started it
+                        raise
+        wanted, self.wanted = self.wanted, set()
+        self.add(wanted)
+
+    def add(self, places: Iterable[int]) -> None:
+        """Set breakpoints at these addresses."""
+        new = set(places) - self.wanted
+        self.wanted |= new
+        self._write(new, lambda place: TRAP)
+
+    def detach(self, reap: Callable[[], None]) -> None:
+        """Take the breakpoints out, and let go of every thread. No thread may stand at one.
+
+        Args:
+            reap: reports the stops of threads to `stopped`.
+
+        Raises:
+            Refused: a thread does not stop.
+        """
+        self.attached = False
+        self._write(self.wanted, self.originals.__getitem__)
+        deadline = time.monotonic() + TIMEOUT_S
+        while ours := list(filter(self._is_ours, self._threads())):
+            if time.monotonic() > deadline:
+                raise Refused(f"a thread did not stop within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen")
+            for tid in ours:
+                with contextlib.suppress(ProcessLookupError):
+                    ptrace(INTERRUPT, tid)
+            time.sleep(PAUSE_S)
+            reap()
+
+    def close(self) -> None:
+        os.close(self.memory)
+
+    def stopped(self, tid: int, status: int) -> None:
+        """Handle the stop of a thread, as waitpid reports it."""
+        number, event = os.WSTOPSIG(status), status >> 16
+        with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
+            if event == EVENT_EXEC:
+                self.wanted, self.originals = set(), {}
+            if event == EVENT_STOP and self._has_trapped(tid):  # without a tracer, that signal would end the process
+                ptrace(CONT, tid)
+            elif event == EVENT_STOP and number != signal.SIGTRAP and self.attached:  # the process is paused
+                ptrace(LISTEN, tid)
+            elif event:
+                self.resume(tid)
+            elif number != signal.SIGTRAP or (place := registers_of(tid, X86_64)[X86_64.pc] - 1) not in self.originals:
+                self.resume(tid, number)
+            else:
+                self.wanted.discard(place)
+                ptrace(POKE_USER, tid, 8 * X86_64.pc, place)
+                self._write([place], self.originals.__getitem__)
+                if not (self.attached and self.reached(place, tid)):
+                    self.resume(tid)
+
+    def resume(self, tid: int, number: int = 0) -> None:
+        """Let a stopped thread go on, with a signal that was on its way to it."""
+        with contextlib.suppress(ProcessLookupError):
+            ptrace(CONT if self.attached else DETACH, tid, 0, number)
+
+    def _write(self, places: Iterable[int], byte: Callable[[int], int]) -> None:
+        """Change bytes of the code, page by page: there may be many thousands. The bytes in between stay the same."""
+        with contextlib.suppress(ProcessLookupError):
+            for _, group in itertools.groupby(sorted(places), lambda place: place // PAGE_BYTES):
+                near = list(group)
+                code = bytearray(peek(self.memory, near[-1] + 1 - near[0], near[0]))
+                for place in near:
+                    self.originals.setdefault(place, code[place - near[0]])
+                    code[place - near[0]] = byte(place)
+                poke(self.memory, bytes(code), near[0])
+
+    def _threads(self) -> set[int]:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            return set(map(int, os.listdir(f"/proc/{self.pid}/task")))
+        return set()
+
+    def _status(self, tid: int, name: str) -> str:
+        found = (line.split()[1] for line in lines(f"/proc/{self.pid}/task/{tid}/status") if line.startswith(name))
+        return next(found, "0")
+
+    def _is_ours(self, tid: int) -> bool:
+        return int(self._status(tid, "TracerPid:")) == os.getpid()
+
+    def _has_trapped(self, tid: int) -> bool:
+        return bool(int(self._status(tid, "SigPnd:"), 16) >> signal.SIGTRAP - 1 & 1)

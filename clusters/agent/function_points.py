@@ -1,0 +1,108 @@
+"""Points at the entries of the functions of a Go server. A site is the name of a function.
+
+The server is traced only from `watch` to `disarm`. In that time each function is seen once, unless it is armed again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import platform
+import re
+from typing import TYPE_CHECKING
+
+from kingslayer.clusters.agent.breakpoints import Breakpoints
+from kingslayer.clusters.agent.go_functions import Program, programs_of, read_program
+from kingslayer.clusters.agent.points import Points
+from kingslayer.clusters.agent.processes import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kingslayer.clusters.agent.machine import Machine
+
+
+class FunctionPoints(Points):
+    """See kingslayer.parts.FunctionPoints."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        machine.stopped, machine.untraced = self._stopped, self._untraced
+        self.programs: dict[str, Program] = {}  # by file
+        self.names: dict[int, str] = {}  # of the watched functions, by address
+        self.breakpoints: Breakpoints | None = None
+
+    def do_count(self, pattern: str) -> int | None:
+        found = self._find(pattern)
+        return None if found is None else len(found[1])
+
+    def do_watch(self, pattern: str) -> None:
+        self.do_disarm()
+        super().do_watch(pattern)
+        if found := self._find(pattern):
+            pid, self.names = found
+            self.breakpoints = Breakpoints(pid, self._reached)
+            self.breakpoints.attach()
+            self.breakpoints.add(self.names)
+
+    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
+        super().do_arm(action, hold_ms, nth, site, but)
+        if self.trap is not None and self.breakpoints is not None:
+            self.breakpoints.add(place for place, name in self.names.items() if self.trap.is_set_at(name))
+
+    def do_disarm(self) -> None:
+        super().do_disarm()
+        if self.breakpoints is not None and not self.thread:
+            self.breakpoints.detach(self.machine.reap)
+            self.breakpoints.close()
+            self.breakpoints = None
+
+    def release(self, action: str) -> bool:
+        assert self.breakpoints is not None
+        self.breakpoints.resume(self.thread)
+        return True
+
+    def heal(self) -> None:
+        super().heal()
+        self.do_disarm()
+
+    def _find(self, pattern: str) -> tuple[int, dict[int, str]] | None:
+        """Return the server's first process that runs a Go program, and its matching functions by address."""
+        if platform.machine() != "x86_64":
+            raise Refused(f"points in functions need x86_64, and this node is {platform.machine()}")
+        for pid in self.machine.family():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+                for file, spans in programs_of(pid).items():
+                    if program := self.programs.get(file) or self._read(pid, file, spans):
+                        matches, first = re.compile(pattern or program.own).search, spans[0][0]
+                        return pid, {first + at: name for at, name in program.functions.items() if matches(name)}
+        return None
+
+    def _read(self, pid: int, file: str, spans: list[tuple[int, int]]) -> Program | None:
+        with open(f"/proc/{pid}/mem", "rb", buffering=0) as opened:
+            memory = [(start, os.pread(opened.fileno(), end - start, start)) for start, end in spans]
+        if program := read_program(memory):
+            self.programs[file] = program
+        return program
+
+    def _reached(self, place: int, thread: int) -> bool:
+        self.visit(self.names[place], thread)
+        return self.thread == thread
+
+    def _stopped(self, thread: int, status: int) -> None:
+        assert self.breakpoints is not None
+        self.breakpoints.stopped(thread, status)
+
+    @contextlib.contextmanager
+    def _untraced(self) -> Iterator[None]:
+        """Make room for another tracer. A hold ends early."""
+        if (breakpoints := self.breakpoints) is None:
+            yield
+            return
+        self.due_s = 0.0
+        self.tick()
+        try:
+            breakpoints.detach(self.machine.reap)
+            yield
+        finally:
+            breakpoints.attach()

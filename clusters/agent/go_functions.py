@@ -1,0 +1,97 @@
+"""Finds the functions of a running Go program, in the table that Go's runtime needs and that stripping leaves in.
+
+The table is looked for in the memory of the process. So it does not matter how the program was linked or started.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import struct
+from collections import defaultdict
+from typing import NamedTuple
+
+HEADER = re.compile(rb"\xff\xff\xff\0\0\x01\x08")
+"""The table's first bytes on x86_64, but for the very first, which tells its format."""
+GO_1_2, GO_1_16, GO_1_18, GO_1_20 = 0xFB, 0xFA, 0xF0, 0xF1
+TEXT_WORD = 22  # of runtime.moduledata, whose first word points to the table
+MAIN_PACKAGE = re.compile(rb"\xe6\xd6\x18\xe6path\t((?:(?:github|gitlab)\.com/)?[\w.-]+)[/\n]")
+"""In the information about the build: how the paths of the makers' packages begin."""
+UNSAFE = re.compile(r"(runtime|syscall|internal|type)[./:]|go:|go\.\w+$|[^.]*$")
+"""No breakpoints: this code also runs in signal handlers and in forked children, or is no function."""
+
+Memory = list[tuple[int, bytes]]
+"""Pieces of a process's memory, each with its address."""
+
+
+class Program(NamedTuple):
+    """A Go program.
+
+    Attributes:
+        functions: their names, by the distance of their entry from the program's first address.
+        own: a regular expression for the functions that its makers wrote.
+    """
+
+    functions: dict[int, str]
+    own: str
+
+
+def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
+    """Return the files that a process has mapped as code, each with the addresses of all its readable parts."""
+    spans: dict[str, list[tuple[int, int]]] = defaultdict(list)
+    code = set()
+    with open(f"/proc/{pid}/maps", errors="replace") as maps:
+        for span, rights, _, device, inode, *path in map(str.split, maps):
+            if inode != "0" and "r" in rights:
+                file = " ".join((device, inode, *path))
+                start, end = (int(each, 16) for each in span.split("-"))
+                spans[file].append((start, end))
+                code |= {file} if "x" in rights else set()
+    return {file: each for file, each in spans.items() if file in code}
+
+
+def read_program(memory: Memory) -> Program | None:
+    """Return the Go program in these pieces of memory; None if there is none."""
+    for address, data in memory:
+        for found in HEADER.finditer(data, 1):
+            with contextlib.suppress(struct.error, ValueError, StopIteration):  # other data that begin alike
+                functions = read_table(memory, address, data, found.start() - 1)
+                entry = next(at for at, name in functions.items() if name == "runtime.main")
+                if any(0 <= entry - start < len(piece) for start, piece in memory):  # else it is not relocated yet
+                    safe = {at - memory[0][0]: name for at, name in functions.items() if not UNSAFE.match(name)}
+                    return Program(safe, own_functions(memory))
+    return None
+
+
+def read_table(memory: Memory, address: int, data: bytes, table: int) -> dict[int, str]:
+    """Return the names of functions by address, from the table at an offset in a piece of memory."""
+    words = struct.unpack_from("<8Q", data, table + 8)
+    if data[table] == GO_1_2:
+        row, text, names, rows, records = "Q", 0, table, table + 16, table
+    elif data[table] == GO_1_16:
+        row, text, names, rows, records = "Q", 0, table + words[2], table + words[6], table + words[6]
+    elif data[table] in (GO_1_18, GO_1_20):
+        row, names, rows, records = "I", table + words[3], table + words[7], table + words[7]
+        text = words[2] or start_of_text(memory, address + table, address + names)
+    else:
+        raise ValueError("no known format")
+    size, functions = struct.calcsize(row), {}
+    for entry, record in struct.iter_unpack(f"<2{row}", data[rows : rows + 2 * size * words[0]]):
+        name = names + struct.unpack_from("<i", data, min(records + record + size, len(data)))[0]
+        functions[text + entry] = data[name : data.index(0, name)].decode(errors="replace")
+    return functions
+
+
+def start_of_text(memory: Memory, table: int, names: int) -> int:
+    """Return the address from which entries are counted. Since Go 1.26 only the runtime's module data have it."""
+    pointers = struct.pack("<2Q", table, names)
+    data = next(data for _, data in memory if pointers in data)
+    return int(struct.unpack_from("<Q", data, data.index(pointers) + 8 * TEXT_WORD)[0])
+
+
+def own_functions(memory: Memory) -> str:
+    """Return a pattern for the makers' functions; if they are unknown, for all outside of the standard library."""
+    for _, data in memory:
+        if (found := MAIN_PACKAGE.search(data)) and found[1] != b"command-line-arguments":
+            return rf"^(main\.|{re.escape(found[1].decode())}[/.])"
+    return r"^(main\.|[^/.]+\.[^/]+/)"

@@ -1,0 +1,75 @@
+"""Function point: a thread of a Go server is held where it enters a function. Then the server is killed, or goes on.
+
+A machine may do both to a correct server at any instruction.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from random import Random
+from typing import Any, Literal
+
+from kingslayer.effects import Effect
+from kingslayer.errors import UsageError
+from kingslayer.nemesis.family import Family, log_uniform
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams
+from kingslayer.nemesis.targets import pick
+from kingslayer.protocols import Cluster
+
+
+class FunctionPointParams(PointParams, frozen=True, kw_only=True):
+    """Parameters of a point in a function. Without a site or a pattern, it is one that the server's makers wrote.
+
+    Attributes:
+        action: what happens after the hold.
+    """
+
+    action: Literal["kill", "delay"]
+
+    def watched(self) -> str:
+        return f"^{re.escape(self.site)}$" if self.site else self.pattern
+
+
+def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
+    """Choose the servers and the action."""
+    target, kills = pick(random, nodes), random.random() < 0.5
+    hold_ms = log_uniform(random, 30, 200 if kills else 1500, 2)
+    return FunctionPointParams(*target, action="kill" if kills else "delay", hold_ms=hold_ms)
+
+
+def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
+    """Return the fault."""
+    return AtPoint(cluster, params, lambda node: node.function_points, params.action)
+
+
+async def check_servers(cluster: Cluster, faults: Sequence[Any]) -> None:
+    """Check that the server is a Go program with the functions that these parameters name.
+
+    Raises:
+        UsageError: it is not.
+    """
+    name, node = cluster.system.name, next(iter(cluster.nodes.values()))
+    for pattern, given in {params.watched(): params.site or params.pattern for params in faults}.items():
+        if (count := await node.function_points.count(pattern)) is None:
+            hint = "use crash-point, which works for any program"
+            raise UsageError(f"no function-point with {name}: its server is no Go program", hint)
+        if not count:
+            hint = "names look like main.(*Server).Put; Go's runtime and inlined functions have no points"
+            raise UsageError(f"no function of {name} matches {given!r}", hint)
+
+
+FAMILY = Family(
+    name="function-point",
+    summary="holds a Go server where it enters a function, then: kill, delay; targets as pause",
+    params=FunctionPointParams,
+    choose=choose,
+    build=build,
+    effects=(Effect.RESTARTS,),
+    holds=("servers",),
+    why_not_in_all=WHY_NOT_IN_ALL,
+    uses=("function_points",),
+    interval_s=INTERVAL_S,
+    decides=("site",),
+    check_servers=check_servers,
+)
