@@ -160,7 +160,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(team_commands, "require", lambda _: None)
     monkeypatch.setattr(guard, "install", stop)
     monkeypatch.setattr(places, "bind", stop)
-    for name in ("check", "export", "report", "clean", "serve", "shrink", "triage"):
+    for name in ("check", "export", "report", "clean", "serve", "shrink", "triage", "hunt"):
         monkeypatch.setattr(cli.commands[name], "callback", stop)
     for words in commands(page, "kingslayer"):
         if len(words) == 1 or any(map(PLACEHOLDER.fullmatch, words)):
@@ -186,7 +186,7 @@ def test_commands_of_pytest_are_accepted(page: Path, pytestconfig: pytest.Config
 @every_page
 def test_other_commands_exist(page: Path) -> None:
     """Each `make …` names a target, each `python -m …` a module, and each extra of `pip install` is there."""
-    targets = re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
     assert {words[0] for words in commands(page, "make")} <= set(targets)
     for words in commands(page, "python"):
         assert words[0] == "-m"

@@ -5,10 +5,11 @@ So a run that crashes or enters network namespaces does not affect others, and e
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,19 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.verdict import Summary
 
 COMMAND: Final = (sys.executable, "-P", "-c", "from kingslayer.harness.cli.main import main; main()")
+
+
+class _Timed(subprocess.Popen[bytes]):
+    """A process that notes its processor time before it is reaped, with that of the children that it has reaped."""
+
+    processor_s = 0.0
+
+    def wait(self, timeout: float | None = None) -> int:
+        if self.returncode is None:
+            with suppress(OSError):
+                ticks = Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b")")[2].split()[11:15]
+                self.processor_s = sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+        return super().wait(timeout)
 
 
 class Child:
@@ -38,7 +52,7 @@ class Child:
         at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
         argv = [*COMMAND, *words[:at], "--store", str(place), "--json", *words[at:]]
         stderr = None if shows_progress else subprocess.PIPE
-        self.process = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)  # noqa: S603
+        self.process = _Timed(argv, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True)
 
     def outcome(self, timeout_s: float) -> Outcome:
         """Wait for the end of the run, and return its outcome.
@@ -56,7 +70,9 @@ class Child:
         except msgspec.DecodeError:
             last = ((errors or b"").decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
             return Outcome.of_error(self._config, f"the run ended with code {code}: {last}")
-        return Outcome(self._config, summary, is_refused=code == UsageError.exit_code)
+        return Outcome(
+            self._config, summary, is_refused=code == UsageError.exit_code, processor_s=self.process.processor_s
+        )
 
     def close(self) -> None:
         """Kill the process if it still runs, and remove a store that nobody wants."""

@@ -40,7 +40,7 @@ class DaskWorkers:
         ClusterError: the scheduler does not answer.
     """
 
-    def __init__(self, store: Path, address: str, tell: Callable[[str], None]) -> None:
+    def __init__(self, store: Path | None, address: str, tell: Callable[[str], None]) -> None:
         try:
             from distributed import Client
             from distributed.comm import get_address_host_port
@@ -80,7 +80,8 @@ class DaskWorkers:
 
     def run(self, config: RunConfig) -> Outcome | None:
         """Do a run on a worker, and put its files into the store. After `stop`, nobody waits for the run."""
-        faults = b"".join(Path(name).read_bytes() for name in config.nemesis if name.endswith(SUFFIX))
+        names = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
+        faults = b"".join(Path(name).read_bytes() for name in names)
         with self._asking():
             future = self._client.submit(_run_and_pack, msgspec.json.encode(config), faults, pure=False)
             while not future.done():
@@ -91,7 +92,7 @@ class DaskWorkers:
                 return Outcome.of_error(config, f"its worker failed: {describe(error)}")
             encoded, packed = future.result(timeout=NO_WORKER_S)
         outcome = replace(msgspec.json.decode(encoded, type=Outcome), config=config)
-        return _unpack(outcome, packed, self._store) if packed else outcome
+        return _unpack(outcome, packed, self._store) if packed and self._store else outcome
 
     def stop(self, number: int = signal.SIGINT) -> None:
         """Give up the runs that are not done. Their workers end them by themselves."""
@@ -111,7 +112,9 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
     """
     config = msgspec.json.decode(encoded, type=RunConfig)
     with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
-        if faults:
+        if config.schedule:
+            config = replace(config, schedule=str(RunFolder(Path(place)).write(files.SCHEDULE, faults)))
+        elif faults:
             config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
         with closing(LocalWorkers(Path(place), 1)) as workers:
             outcome = workers.run(config)

@@ -14,6 +14,8 @@ class Outcome(msgspec.Struct, frozen=True):
 
     Attributes:
         variant: tells rows apart that differ only in other settings than system, workload and faults.
+        faults: the name of its row's faults, if the row is not for exactly these families.
+        processor_s: the time of its process and of all below that. Servers in containers and on hosts are not there.
         is_refused: the run is not possible as configured. The error of the summary says why.
     """
 
@@ -22,6 +24,8 @@ class Outcome(msgspec.Struct, frozen=True):
     seconds: float = 0.0
     variant: str = ""
     is_refused: bool = False
+    faults: str = ""
+    processor_s: float = 0.0
 
     @classmethod
     def of_error(cls, config: RunConfig, error: str) -> Outcome:
@@ -41,7 +45,8 @@ class Outcome(msgspec.Struct, frozen=True):
     @property
     def combination(self) -> tuple[str, str, str]:
         """See `combination`."""
-        return combination(self.config, self.variant)
+        system, workload, faults = combination(self.config, self.variant)
+        return system, workload, self.faults or faults
 
     def line(self) -> str:
         """Return one line that says how the run ended."""

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
@@ -58,10 +59,10 @@ class Warm:
         if not self._connection.poll(timeout_s):
             raise TimeoutError
         try:
-            summary, is_refused = self._connection.recv()
+            summary, is_refused, processor_s = self._connection.recv()
         except (EOFError, OSError):
             return Outcome.of_error(self._config, f"the process of the run ended with code {self.process.wait()}")
-        return Outcome(self._config, summary, is_refused=is_refused)
+        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(processor_s, 2))
 
     def close(self) -> None:
         """End the process."""
@@ -79,7 +80,8 @@ def serve(descriptor: int, parent_pid: int) -> None:
         die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         while True:
-            connection.send(_run(*connection.recv()))
+            start_s = time.process_time()
+            connection.send((*_run(*connection.recv()), time.process_time() - start_s))
     os._exit(0)  # now, or a signal could interrupt Python's own end, which prints a traceback
 
 

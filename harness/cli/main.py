@@ -14,7 +14,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kingslayer.harness.cli import check, completion, doctor, findings, lists, maelstrom, new, output, run, serve, trial
+from kingslayer.harness.cli import (
+    check,
+    completion,
+    doctor,
+    findings,
+    hunt,
+    lists,
+    maelstrom,
+    new,
+    output,
+    run,
+    serve,
+    trial,
+)
 from kingslayer.release import VERSION
 from kingslayer.team.cli import team
 from kingslayer.terminal import say
@@ -48,7 +61,7 @@ def cli() -> None:
 for command in (
     run.run, trial.trial, run.campaign, check.check, check.report, serve.serve, check.export,
     findings.shrink, findings.triage, lists.systems, lists.workloads, lists.nemeses, new.new, run.clean, team,
-    maelstrom.maelstrom, doctor.doctor,
+    maelstrom.maelstrom, doctor.doctor, hunt.hunt,
 ):  # fmt: skip
     cli.add_command(command)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -36,19 +37,23 @@ STORE = click.option(
 )
 
 
-def of_run(*keys: str, without: Collection[str] = (), **defaults: Any) -> Callable[[Command], Command]:
+def of_run(
+    *keys: str, without: Collection[str] = (), chosen: Collection[str] = (), **defaults: Any
+) -> Callable[[Command], Command]:
     """Return a decorator that gives a command flags for the options of a run. It gets their values by key.
 
     Args:
         keys: of the options; by default all.
         without: keys to leave out.
+        chosen: keys whose values the command chooses by itself. It gets None unless the user gives one.
         defaults: that differ from those of `run`.
     """
 
     def decorate(command: Command) -> Command:
         for key in reversed(keys or OPTIONS):
             if key not in without:
-                command = _flag(OPTIONS[key], defaults.get(key, OPTIONS[key].default))(command)
+                option = replace(OPTIONS[key], by_default="chosen for each run") if key in chosen else OPTIONS[key]
+                command = _flag(option, defaults.get(key, option.default))(command)
         return command
 
     return decorate

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import fcntl
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 import msgspec
 
 from kingslayer.errors import ClusterError, HistoryError, UsageError
 from kingslayer.format_version import decoded, stamped
-from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 
@@ -25,7 +25,7 @@ RUNS: Final = "runs.jsonl"
 
 
 class _Start(msgspec.Struct):
-    night: Night
+    night: Any
     seed: int
 
 
@@ -42,6 +42,7 @@ class Journal:
         seed: its first one.
         outcomes: of the runs, in the order of their ends.
         elapsed_s: how much of the night had passed at the last of them.
+        start_s: when it would have begun without interruptions, by `time.monotonic`.
     """
 
     def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
@@ -56,12 +57,21 @@ class Journal:
         file.truncate(len(whole))
         self.outcomes = [line.outcome for line in lines]
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
+        self.start_s = time.monotonic() - self.elapsed_s
 
-    def add(self, outcome: Outcome, elapsed_s: float) -> None:
+    def greeting(self) -> str:
+        """Return a line that says whether the night begins or resumes."""
+        return f"resuming {self.folder} after run {len(self.outcomes)}" if self.outcomes else f"beginning {self.folder}"
+
+    def now_s(self) -> float:
+        """Return how much of the night has passed."""
+        return time.monotonic() - self.start_s
+
+    def add(self, outcome: Outcome) -> None:
         """Add a run, and flush it to the disk."""
         self.outcomes.append(outcome)
-        self.elapsed_s = elapsed_s
-        self._file.write(stamped(_Line(elapsed_s, outcome)) + b"\n")
+        self.elapsed_s = self.now_s()
+        self._file.write(stamped(_Line(self.elapsed_s, outcome)) + b"\n")
         self._file.flush()
         os.fsync(self._file)
 
@@ -71,8 +81,8 @@ class Journal:
 
 
 @contextmanager
-def open_journal(store: Path, night: Night, seed: int) -> Iterator[Journal]:
-    """Open the unfinished night with the same content, or else begin a new one with this seed.
+def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Journal]:
+    """Open the unfinished night or hunt with the same content, or else begin a new one with this seed.
 
     Raises:
         UsageError: another command works on this night.
@@ -95,9 +105,10 @@ def open_journal(store: Path, night: Night, seed: int) -> Iterator[Journal]:
         raise ClusterError(f"the night in {folder} cannot go on: {error}", "the same command resumes it") from error
 
 
-def _unfinished(store: Path, night: Night) -> tuple[Path, int] | None:
+def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
-            if (start := decoded(path.read_bytes(), _Start, path)).night == night:
+            start = decoded(path.read_bytes(), _Start, path)
+            if msgspec.convert(start.night, type(night)) == night:
                 return path.parent, start.seed
     return None

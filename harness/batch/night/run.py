@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
+import math
 import os
 import secrets
-import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from kingslayer.errors import ClusterError
+from kingslayer.config import RunConfig
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.dask_workers import DaskWorkers
-from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
 from kingslayer.harness.batch.night.known import Known, read_known
-from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
+from kingslayer.harness.batch.night.plan import Night, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings
-from kingslayer.harness.batch.outcome import combination
+from kingslayer.harness.batch.outcome import Outcome, combination
+from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.pool import Pool
 
 
@@ -43,51 +42,59 @@ def run_night(
     night = read_toml(path, Night)
     series, known_file = series_of(night, path), path.parent / night.known
     known = read_known(known_file, tell)
-    for one in series:
-        try:
-            campaign.check([one.config])
-        except ClusterError:
-            if not scheduler:  # with one, only its workers need a backend
-                raise
-    variants = {one.config.command(): one.variant for one in series}
     has_hosts = any(one.config.hosts for one in series)  # a host serves one run at a time
-    workers = (
-        DaskWorkers(store, scheduler, tell)
-        if scheduler
-        else LocalWorkers(store, 1 if has_hosts else jobs or night.jobs)
-    )
+    place = Place(1 if has_hosts else jobs or night.jobs, scheduler)
+    for one in series:
+        with place.checking():
+            campaign.check([one.config])
+    variants = {one.config.command(): one.variant for one in series}
+
+    def variant_of(config: RunConfig) -> str:
+        return variants[replace(config, seed=0).command()]
+
     seed = secrets.randbelow(10**6) if night.seed is None else night.seed
-    with Pool(workers) as pool, open_journal(store, night, seed) as journal:
-        done = {each.config.command() for each in journal.outcomes}
-        tell(f"resuming {journal.folder} after run {len(done)}" if done else f"beginning {journal.folder}")
-        left = (config for config in in_order(series, journal.seed) if config.command() not in done)
-        start_s, is_finished = time.monotonic() - journal.elapsed_s, False
+    with place.pool(store, tell) as pool, open_journal(store, night, seed) as journal:
+        tell(journal.greeting())
+        done = {(each.combination, each.config.seed) for each in journal.outcomes}
+        runs = in_order(series, journal.seed)
+        left = (each for each in runs if (combination(each, variant_of(each)), each.seed) not in done)
+        until_s, is_finished = journal.start_s + 60 * (night.minutes or math.inf), False
         try:
-            for outcome in pool.as_completed(left, start_s + 60 * (night.minutes or float("inf"))):
-                if pool.is_stopped and not outcome.summary.anomalies:
-                    continue  # it is repeated when the night resumes
-                variant = variants[replace(outcome.config, seed=0).command()]
-                journal.add(replace(outcome, variant=variant), time.monotonic() - start_s)
-                tell(f"{len(journal.outcomes)}  {journal.outcomes[-1].line()}")
+            for outcome in journaled(
+                pool, journal, left, lambda it: replace(it, variant=variant_of(it.config)), until_s
+            ):
+                tell(f"{len(journal.outcomes)}  {outcome.line()}")
             is_finished = not pool.is_stopped
         finally:
-            results = _results(journal, series, known, known_file, is_finished)
+            begun = {each.combination for each in journal.outcomes}
+            due = {combination(one.config, one.variant) for one in series} if is_finished else begun
+            results = results_of(journal, due, known, known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
         if is_finished:
             journal.finish()
     return results
 
 
-def _results(
-    journal: Journal, series: Sequence[Series], known: Sequence[Known], known_file: Path, is_finished: bool
+def journaled(
+    pool: Pool,
+    journal: Journal,
+    configs: Iterable[RunConfig],
+    in_row: Callable[[Outcome], Outcome],
+    until_s: float = math.inf,
+) -> Iterator[Outcome]:
+    """Do runs as Pool.as_completed does, and yield each outcome when it is in the journal. `in_row` names its row."""
+    for outcome in pool.as_completed(configs, until_s):
+        if not pool.is_stopped or outcome.summary.anomalies:  # otherwise it is repeated when the night resumes
+            journal.add(in_row(outcome))
+            yield journal.outcomes[-1]
+
+
+def results_of(
+    journal: Journal, due: Iterable[tuple[str, str, str]], known: Sequence[Known], known_file: Path, is_finished: bool
 ) -> Results:
+    """Return the results so far. The rows that are `due` must have been tested."""
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, known)
-    due = (
-        {combination(one.config, one.variant) for one in series}
-        if is_finished
-        else {each.combination for each in outcomes}
-    )
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
     return Results(
         is_finished=is_finished,
@@ -97,6 +104,6 @@ def _results(
         new=new,
         known=seen,
         absent=absent,
-        untested=sorted(" ".join(row) for row in due - tested),
+        untested=sorted(" ".join(row) for row in {*due} - tested),
         rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
     )

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig, Schedule
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink import regression
@@ -32,7 +32,7 @@ from kingslayer.verdict import Summary
 FINAL_RUNS: Final = 10
 """The rates in the header come from so many new runs. Those of the search are too high, because they were chosen."""
 CONTROLS_MAX: Final = 2
-"""If at most so many faults are left, the rate without each of them is measured, too."""
+"""If the search has ended in time with at most so many faults, the rate without each of them is measured, too."""
 OK_MIN: Final = 50
 """A candidate keeps so many successful operations. With the fix, a smaller run might have too few for a verdict."""
 SEARCH_SHARE: Final = 0.7
@@ -54,14 +54,14 @@ class Shrunk(NamedTuple):
 
 
 class _Trials:
-    """Does runs, `jobs` at a time, and counts those with one kind of anomaly. It keeps none of their files.
+    """Does runs, `place.jobs` at a time, and counts those with one kind of anomaly. It keeps none of their files.
 
     During the search, runs with fewer than `ok_min` successful operations are misses.
     """
 
-    def __init__(self, pool: Pool, kind: str, jobs: int, ok_min: int) -> None:
-        self._pool = pool
-        self._kind, self._jobs, self._ok_min, self._numbers = kind, jobs, ok_min, count(1)
+    def __init__(self, pool: Pool, kind: str, place: Place, ok_min: int) -> None:
+        self._pool, self._place = pool, place
+        self._kind, self._jobs, self._ok_min, self._numbers = kind, place.jobs, ok_min, count(1)
 
     def sample(self, case: Case) -> Rate | None:
         """See Shrinker. A run that cannot be judged counts as a miss."""
@@ -83,7 +83,7 @@ class _Trials:
         with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
             schedule = RunFolder(Path(place)).write_json(SCHEDULE, Schedule(case.steps))
             config = replace(case.config, schedule=str(schedule))
-            _check_possible(config)
+            _check_possible(config, self._place)
             if is_simulated(config):
                 configs = [replace(config, seed=config.seed + number) for number in numbers]
             else:
@@ -94,7 +94,9 @@ class _Trials:
         return [each.require_possible().summary for each in outcomes]
 
 
-def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minutes: float, jobs: int) -> Shrunk:
+def shrink(
+    path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minutes: float, jobs: int, scheduler: str = ""
+) -> Shrunk:
     """Shrink an invalid run, and write its regression test.
 
     Args:
@@ -104,20 +106,22 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
         kind: of the anomaly that must stay; "" for the run's earliest one.
         minutes: how long all of it should take.
         jobs: number of runs at a time.
+        scheduler: the address of a dask scheduler, whose workers do the runs.
 
     Raises:
         UsageError: it is no invalid run, or cannot be repeated here.
         HarnessError: it cannot be read, or no run can be judged.
     """
     case, ok, kind, anomaly_s = _read(path, kind, tell)
-    _check_possible(case.config)
+    _check_possible(case.config, Place(jobs, scheduler))
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     tell(f"looking for the smallest run with the anomaly {kind!r}, for about {minutes:g} min")
     jobs = 1 if case.config.hosts or case.config.is_of_library else jobs  # such runs may share machines or a server
     end_s = time.monotonic() + 60 * minutes * SEARCH_SHARE
     rate, rates, is_stopped = None, list[str](), False
-    with Pool(LocalWorkers(None, jobs)) as pool:
-        trials = _Trials(pool, kind, jobs, min(OK_MIN, ok // 2))
+    place = Place(jobs, scheduler)
+    with place.pool(None, tell) as pool:
+        trials = _Trials(pool, kind, place, min(OK_MIN, ok // 2))
         shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
         try:
             case = shrinker.shrink(anomaly_s)
@@ -128,7 +132,7 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
                 raise ClusterError(f"no run with {case} could be judged", "replay the stored run, or try fewer --jobs")
             if not rate.hits:
                 return Shrunk(rates, None)
-            for step in case.steps if len(case.steps) <= CONTROLS_MAX else ():
+            for step in case.steps if shrinker.is_minimal and len(case.steps) <= CONTROLS_MAX else ():
                 rates.append(
                     f"It appeared in {trials.measure(case.without([step]))} runs without the {fault_name(step)}."
                 )
@@ -142,11 +146,12 @@ def shrink(path: Path, to: Path, tell: Callable[[str], None], *, kind: str, minu
     return Shrunk(rates, _write(to, shrinker.case, kind, rate, rates), is_stopped)
 
 
-def _check_possible(config: RunConfig) -> None:
+def _check_possible(config: RunConfig, place: Place) -> None:
     if config.is_of_library:
         python_arguments(config)
     else:
-        session.check_run(config)
+        with place.checking():
+            session.check_run(config)
 
 
 def _write(to: Path, case: Case, kind: str, rate: Rate, rates: Sequence[str]) -> Path:

@@ -14,6 +14,7 @@ from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.shrink import cases
 from kingslayer.harness.batch.shrink.cases import Case
@@ -97,7 +98,7 @@ def test_a_run_with_few_successes_is_a_miss(ok: int, hits: int, monkeypatch: pyt
     summary = Summary(verdict="invalid", anomalies=(anomaly,), ops=OpCounts(ok=ok))
     monkeypatch.setattr(LocalWorkers, "run", lambda *_: Outcome(CONFIG, summary))
     with Pool(LocalWorkers(None, 1)) as pool:
-        assert _Trials(pool, "early grant", 1, 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
+        assert _Trials(pool, "early grant", Place(1), 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
 
 
 def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,63 @@
+"""The first part of a hunt: the runs that the chooser chooses, into the journal of a night."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.config import RunConfig
+from kingslayer.errors import ClusterError
+from kingslayer.harness.batch.hunt.chooser import Chooser
+from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.night.run import journaled
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
+
+GIVE_UP_AFTER: Final = 8
+"""If so many runs are errors before any other verdict, the cause is not in what was chosen."""
+
+
+def search(chooser: Chooser, pool: Pool, journal: Journal, is_over: Callable[[], bool]) -> Iterator[Outcome]:
+    """Do the runs that the journal lacks, and yield each outcome when it is in the journal.
+
+    No run but the first begins after `is_over` has said so.
+    The folders of valid runs are removed: an hour would fill the disk.
+
+    Raises:
+        ClusterError: the first runs were all errors.
+        UsageError: hardly any run is possible.
+    """
+    done = {each.config.seed for each in journal.outcomes}
+    mains: dict[int, str] = {}
+
+    def configs() -> Iterator[RunConfig]:
+        for number in itertools.takewhile(lambda number: not (number and is_over()), itertools.count()):
+            if journal.seed + number not in done:
+                config, mains[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
+                yield config
+
+    def in_row(outcome: Outcome) -> Outcome:
+        outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
+        return _without_files(outcome) if outcome.summary.verdict == "valid" else outcome
+
+    errors = 0
+    for count, outcome in enumerate(journaled(pool, journal, configs(), in_row), 1):
+        yield outcome
+        errors += outcome.summary.verdict == "error"
+        if errors == count == GIVE_UP_AFTER:
+            what = f"the first {errors} runs all ended with an error, such as: {outcome.summary.error}"
+            raise ClusterError(what, f"try one alone: {outcome.config.command()}")
+
+
+def _without_files(outcome: Outcome) -> Outcome:
+    if outcome.summary.store:
+        folder = Path(outcome.summary.store)
+        shutil.rmtree(folder, ignore_errors=True)
+        if not (latest := folder.parents[1] / "latest").exists():
+            latest.unlink(missing_ok=True)
+    return replace(outcome, summary=replace(outcome.summary, store=None))

@@ -1,0 +1,37 @@
+"""Where the runs of a night or a hunt are done: on this machine, or on the workers of dask."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from kingslayer.errors import ClusterError
+from kingslayer.harness.batch.dask_workers import DaskWorkers
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.pool import Pool
+
+
+class Place(NamedTuple):
+    """This machine with so many `jobs` at a time; or, with the address of a `scheduler`, its workers."""
+
+    jobs: int
+    scheduler: str = ""
+
+    def pool(self, store: Path | None, tell: Callable[[str], None]) -> Pool:
+        """Return a pool that puts its runs into a store; None keeps nothing.
+
+        Raises:
+            HarnessError: the scheduler cannot be used.
+        """
+        return Pool(DaskWorkers(store, self.scheduler, tell) if self.scheduler else LocalWorkers(store, self.jobs))
+
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Surround a check of runs on this machine. With a scheduler, only its workers need a backend."""
+        try:
+            yield
+        except ClusterError:
+            if not self.scheduler:
+                raise

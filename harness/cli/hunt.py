@@ -1,0 +1,98 @@
+"""The command `hunt`."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from kingslayer.config import OPTIONS
+from kingslayer.harness.cli import options
+from kingslayer.harness.cli.completion import complete
+from kingslayer.option import split_names
+from kingslayer.quoting import command_line
+from kingslayer.terminal import say
+
+_UNITS_S: Final = {"h": 3600, "m": 60, "min": 60, "s": 1}
+_PART: Final = r"(\d{1,6}(?:\.\d{1,6})?) ?(h|min|m|s) ?"
+
+
+def _seconds(_: click.Context, __: click.Parameter, text: str) -> float:
+    parts = re.findall(_PART, text) if re.fullmatch(f"(?:{_PART})+", text) else []
+    if not (seconds := sum(float(number) * _UNITS_S[unit] for number, unit in parts)):
+        raise click.BadParameter(f"{text!r} is no length of time; write it like 90s, 10m or 1h30m")
+    return seconds
+
+
+@click.command("hunt")
+@click.argument("system", required=False, shell_complete=complete)
+@click.option(
+    "--for",
+    "seconds",
+    default="1h",
+    show_default=True,
+    metavar="TIME",
+    callback=_seconds,
+    help="About how long it takes, such as 10m.",
+)
+@click.option("--workload", default="", metavar="NAMES", shell_complete=complete, help="Choose among these workloads.")
+@click.option("--nemesis", default="", metavar="FAULTS", shell_complete=complete, help="Choose among these faults.")
+@options.of_run(
+    without=("workload", "nemesis", "schedule"),
+    chosen=("nodes", "time_limit", "concurrency", "rate", "op_timeout", "interval"),
+)
+@click.option(
+    "--to",
+    default=Path("regressions"),
+    show_default=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Folder for the regression tests.",
+)
+@click.option(
+    "--known",
+    default=Path("known.toml"),
+    show_default=True,
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="The findings that are not new.",
+)
+@click.option(
+    "--jobs", show_default="all processors", metavar="N", type=click.IntRange(1, 256), help="Number of runs at a time."
+)
+@click.option("--scheduler", default="", metavar="ADDRESS", help="The workers of this dask scheduler do the runs.")
+@options.STORE
+@options.AS_JSON
+def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags: Any) -> int:
+    """Search a system for bugs, and write a regression test for each.
+
+    It chooses workloads, settings and faults; an option that you give holds for every run. After an interruption, the
+    same command resumes. See docs/how-to-hunt.md.
+    """
+    import msgspec
+
+    from kingslayer.harness.batch.hunt import run
+    from kingslayer.harness.batch.hunt.chooser import NONE, Hunt
+    from kingslayer.harness.batch.night import formats, journal
+    from kingslayer.harness.batch.place import Place
+    from kingslayer.harness.cluster.configure import read_options
+    from kingslayer.harness.cluster.registry import default_system
+
+    workloads, faults = flags.pop("workload"), flags.pop("nemesis")
+    values = read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
+    chosen = Hunt(
+        system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
+    )
+    place, tell = Place(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
+    results = run.run_hunt(chosen, seconds, store, tell, place=place, to=flags["to"], known_file=flags["known"])
+    if as_json:
+        say(msgspec.json.encode(results).decode())
+        return results.exit_code
+    say(f"\n{formats.text(results)}")
+    for each in results.tried:
+        test = f"test: {each.test}" if each.test else f"no test; the run is {each.store}"
+        say("\n  ".join((", ".join(each.kinds), *each.rates, test)) + "\n")
+    say(f"results: {store / journal.LATEST / formats.HTML}")
+    if results.new:
+        say(f"to mark findings as known: kingslayer triage {command_line([store / journal.LATEST])}")
+    return results.exit_code

@@ -1,0 +1,174 @@
+"""Hunts: what they choose, how they group findings, how they resume, and the tests with which they end."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from kingslayer.errors import ClusterError, UsageError
+from kingslayer.harness.batch.hunt import run
+from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.local_workers import LocalWorkers
+from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.shrink.run import Shrunk
+from kingslayer.harness.cli.main import cli
+from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
+from kingslayer.verdict import Anomaly, Summary
+from tests.source import ROOT
+
+LATEST = Path("store/latest-night")
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    """An empty working folder, and a clock by which each run takes one second."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes))
+
+
+def chosen(hunt, count):
+    """Return the first runs of a hunt."""
+    chooser = Chooser(hunt, Place(1))
+    return [chooser.choose(1, number, Path()).config for number in range(count)]
+
+
+def answer(monkeypatch, *results):
+    """Let runs end as "valid", "error", or with kinds of anomalies; "!" adds Ctrl-C. Return their configurations."""
+    configs = []
+
+    def one(workers, config):
+        result = results[len(configs) % len(results)]
+        configs.append(config)
+        if result.endswith("!"):
+            workers.stop()
+        if (result := result.rstrip("!")) in ("valid", "error"):
+            return Outcome(config, Summary(verdict=result))
+        anomalies = tuple(Anomaly(checker="", kind=kind, summary="") for kind in result.split(","))
+        return Outcome(config, Summary(verdict="invalid", anomalies=anomalies, store=f"runs/{config.seed}"))
+
+    monkeypatch.setattr(LocalWorkers, "run", one)
+    return configs
+
+
+def hunt(seconds):
+    """Hunt in the system memory."""
+    files = {"to": Path("regressions"), "known_file": Path("known.toml")}
+    return run.run_hunt(Hunt("memory", values={"seed": 0}), seconds, Path("store"), print, place=Place(1), **files)
+
+
+def test_all_workloads_and_faults_have_their_turn():
+    """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
+    given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "20"}})
+    configs, chooser = chosen(given, 40), Chooser(given, Place(1))
+    schedules = [plan_run(each) for each in configs]
+    assert {each.workload for each in configs} == {*chooser.workloads}
+    assert {name for each in schedules for name in families_of(each)} == {*chooser.families} - {"none"}
+    assert {"partition", "power", "membership"} <= {*chooser.families}
+    assert "damage" not in chooser.families
+    assert any(step.when for each in schedules for step in each.steps)
+    assert any("overlap" in path.read_text() for path in Path("faults").iterdir())
+    assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "20")}
+    assert {each.nodes for each in configs} == {1, 3, 5}
+    assert chosen(given, 3) == configs[:3]
+
+
+@pytest.mark.netns
+def test_only_what_is_promised_is_chosen():
+    """NATS flushes if it can, and has no power failure if it cannot. Redis has no failover, unless the user asks."""
+    values = {"backend": "netns"}
+    new, old, redis = (Chooser(Hunt(name, values=values), Place(1)) for name in ("nats", "nats:2.9.10", "redis:7.0.15"))
+    configs = [new.choose(1, number, Path()).config for number in range(6)]
+    assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
+    assert "power" not in (*new.left_out, *old.families)
+    assert {"partition", "kill", "pause"} <= {*redis.left_out} - {*redis.families}
+    assert Chooser(Hunt("redis:7.0.15", faults=("kill",), values=values), Place(1)).families == ["kill"]
+
+
+@pytest.mark.netns
+def test_a_described_system_can_be_hunted():
+    """It gets the workloads of its facets, and no option of the hunt's."""
+    described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
+    assert all({*each.options} <= {"keys", "hot_keys"} for each in chosen(described, 3))
+
+
+def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
+    """A kind that only comes with another one needs no test, nor does a known one. Ctrl-C loses no finished test."""
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "denied"')
+    configs = answer(monkeypatch, "stale read", "stale read,lost update", "denied", "valid", "stuck")
+    kinds = []
+
+    def shrink(*_, kind, **__):
+        kinds.append(kind)
+        return Shrunk(["often"], Path(f"{kind}.py"), is_stopped=len(kinds) == 2)
+
+    monkeypatch.setattr(run, "shrink", shrink)
+    assert not hunt(10).is_finished
+    results = hunt(10)
+    assert (len(configs), kinds) == (7, ["stale read", "stuck", "stuck"])
+    assert [(each.kinds, each.test) for each in results.tried] == [
+        (("stale read", "lost update"), "stale read.py"),
+        (("stuck",), "stuck.py"),
+    ]
+    assert (results.exit_code, results.is_finished, [each.kind for each in results.known]) == (1, True, ["denied"])
+
+
+def test_a_hunt_resumes(monkeypatch):
+    """It repeats only the run that was stopped, with the same choices."""
+    before = answer(monkeypatch, "valid", "valid", "valid!")
+    assert hunt(5).exit_code == 130
+    after = answer(monkeypatch, "valid")
+    assert (hunt(5).exit_code, after[0], [each.seed for each in after]) == (0, before[2], [2, 3, 4])
+
+
+def test_errors_are_no_pass(monkeypatch):
+    """A few do not count. If there is nothing else, the hunt does not use up its time."""
+    answer(monkeypatch, "valid", "valid", "error")
+    assert hunt(6).exit_code == 0
+    answer(monkeypatch, "valid", "error", "error")
+    assert hunt(6).exit_code == 4
+    answer(monkeypatch, "error")
+    with pytest.raises(ClusterError, match="the first 8 runs"):
+        hunt(1000)
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ("--for 10", "no length of time"),
+        ("--for 0s", "no length of time"),
+        ("--workload lock,nope", "unknown workload 'nope'"),
+        ("--nemesis nope", "no nemesis 'nope'"),
+        ("--nemesis clock", "no clock with memory"),
+        ("--nemesis storm.toml", "chooses its own faults"),
+        ("--option nope=1", "has an option 'nope'"),
+        ("--to /dev/null/tests", "no tests can be written"),
+    ],
+)
+def test_mistakes_are_told_before_the_first_run(words, told):
+    """Nothing is stored."""
+    done = CliRunner().invoke(cli, ["hunt", "memory", *words.split()])
+    assert isinstance(done.exception, UsageError | SystemExit)
+    assert told in done.output + str(done.exception)
+    assert not [*Path().iterdir()]
+
+
+@pytest.mark.slow
+def test_a_hunt_ends_with_a_test_that_fails_for_the_bug():
+    """Nothing is faked but the clock. Of the runs, only the invalid ones stay."""
+    words = (
+        "--for 4s --option bug=lease-never-ends --workload lease --rate 20 --concurrency 3 --nodes 3 --jobs 1 --seed 1"
+    )
+    done = CliRunner().invoke(cli, ["hunt", "memory", *words.split(), "--time-limit", "12"])
+    results = json.loads((LATEST / "results.json").read_text())
+    (tried,) = results["tried"]
+    assert f"test: {tried['test']}" in done.stdout
+    assert len([*Path("store").glob("memory-*/*")]) == results["verdicts"]["invalid"]
+    assert all(json.loads(line)["outcome"]["processor_s"] for line in (LATEST / "runs.jsonl").read_text().splitlines())
+    argv = [sys.executable, "-m", "pytest", "-p", "no:hypothesispytest", tried["test"]]
+    said = subprocess.run(argv, capture_output=True, text=True).stdout
+    assert ("1 failed" in said, tried["kinds"][0] in said) == (True, True), said
