@@ -88,12 +88,12 @@ def views(
     return tuple(found)
 
 
-def groups(anomalies: Sequence[AnomalyView]) -> tuple[Group, ...]:
+def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[Group, ...]:
     """Return one group for each kind, in the order of their first anomalies."""
     by_kind: dict[str, list[AnomalyView]] = {}
     for anomaly in anomalies:
         by_kind.setdefault(anomaly.kind, []).append(anomaly)
-    return tuple(Group(_title(kind, same), about(kind), tuple(same)) for kind, same in by_kind.items())
+    return tuple(Group(_title(kind, same), about(kind, of_workers), tuple(same)) for kind, same in by_kind.items())
 
 
 def _title(kind: str, same: Sequence[AnomalyView]) -> str:

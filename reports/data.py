@@ -23,6 +23,7 @@ from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import Term, terms
+from kingslayer.reports.vocabulary import Vocabulary, vocabulary
 from kingslayer.time_format import Clock
 from kingslayer.unexpected import Raised, exceptions
 from kingslayer.verdict import Summary
@@ -94,6 +95,7 @@ class ReportData:
 
     title: str
     subtitle: str
+    nouns: Vocabulary
     clock: Clock
     origin_ns: int
     plotted: History
@@ -133,8 +135,9 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     origin_ns, plotted = (0, history) if record else _from_zero(history)
     plots = series(plotted)
     return ReportData(
-        title=record.name if record else history.source,
+        title=(record.test or record.name) if record else history.source,
         subtitle=_subtitle(record, plotted),
+        nouns=vocabulary(history),
         clock=history.clock,
         origin_ns=origin_ns,
         plotted=plotted,
@@ -188,7 +191,7 @@ def _subtitle(record: RunRecord | None, history: History) -> str:
     options = (f"{name}={value}" for name, value in config.options.items())
     system = words.cut(" ".join([config.system, config.version, *options]).strip(), 200)
     backend = f" on {config.backend}" if config.backend else ""
-    nodes = words.amount(len(record.nodes) or config.nodes, "node")
+    nodes = words.amount(len(record.nodes) or config.nodes, vocabulary(history).place)
     return f"{system} · {nodes}{backend} · workload {config.workload} · seed {config.seed} · started {_when(record)}"
 
 
@@ -260,15 +263,29 @@ def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, me
 def _run(record: RunRecord | None, history: History, summary: Summary, command: str) -> RunView:
     if record is None:
         return RunView((("history", history.source),), (), (), command)
-    facts = [*settings(record.config), ("started", record.started)]
+    of_workers = vocabulary(history).of_workers
+    facts = [*(_arguments(record) if of_workers else settings(record.config)), ("started", record.started)]
     if summary.store:
         facts.append(("store", summary.store))
     return RunView(
         facts=tuple(facts),
-        nodes=tuple(record.nodes.items()),
+        nodes=() if of_workers else tuple(record.nodes.items()),
         versions=tuple(record.versions.items()),
         command=record.config.command(),
     )
+
+
+def _arguments(record: RunRecord) -> list[tuple[str, str]]:
+    """Return the settings of a library's run as (name, value)."""
+    config = record.config
+    return [
+        ("library", config.system),
+        ("check", config.workload),
+        ("workers", f"{len(record.nodes)} {config.backend}".strip()),
+        *((name.replace("_", " "), words.plain(value) or "none") for name, value in record.settings.items()),
+        ("faults", ", ".join(config.nemesis) or "none"),
+        ("seed", str(config.seed)),
+    ]
 
 
 def settings(config: RunConfig) -> tuple[tuple[str, str], ...]:

@@ -54,6 +54,8 @@ def params_text(fault: FaultWindow) -> str:
     params = fault.params
     if isinstance(params.get("hits"), Mapping):
         return _hits(params)
+    if "request" in params and "call" in params:
+        return _trapped(params)
     head = []
     if "shape" in params:
         head.append(_shape(params))
@@ -96,6 +98,12 @@ def _hits(params: Mapping[str, Any]) -> str:
     parts = ["; ".join(f"{done.format(' '.join(nodes))} {where}" for (done, where), nodes in alike.items())]
     parts += [f"during {words.plain(params['during'])}"] if params.get("during", "work") != "work" else []
     return words.cut(", ".join(filter(None, [*parts, _moment(params), words.plain(params.get("note", ""))])), 300)
+
+
+def _trapped(params: Mapping[str, Any]) -> str:
+    """Return where a worker was hit: `w3 inside acquire, at lock.py:120`."""
+    where = f" inside {words.plain(params['inside'])}, at {words.plain(params.get('at'))}" if "inside" in params else ""
+    return words.cut(f"{words.plain(params.get('nodes'))}{where}", 300)
 
 
 def _moment(params: Mapping[str, Any]) -> str:

@@ -35,6 +35,7 @@ def render(record: RunRecord | None, history: History, summary: Summary, logs: L
     scene = {
         "duration_s": duration_s,
         "unit": data.clock.unit,
+        "of_workers": data.nouns.of_workers,
         "unit_s": data.clock.unit_ns / words.NS,
         "figures": figures(data),
         "bands": [band(fault, tints[fault.kind], duration_s) for fault in faults_of(data.plotted)],
@@ -43,7 +44,7 @@ def render(record: RunRecord | None, history: History, summary: Summary, logs: L
     return page(
         "report.html",
         data=data,
-        groups=groups(data.anomalies),
+        groups=groups(data.anomalies, data.nouns.of_workers),
         scene=scene,
         operations=excerpt.of_operations(data.plotted, summary.anomalies),
         logs=excerpt.of_logs(data.logs, data.anomalies),

@@ -9,11 +9,13 @@ from typing import NamedTuple
 
 
 class Kind(NamedTuple):
-    """A kind of anomaly: its topic, the rule that it breaks, and a usual cause."""
+    """A kind of anomaly: its topic, the rule that it breaks, a usual cause, and its words for a library."""
 
     topic: str
     rule: str
     cause: str
+    library_rule: str = ""
+    library_cause: str = ""
 
 
 @cache
@@ -28,6 +30,9 @@ def plain_name(kind: str) -> str:
     return kind.partition(" (")[0]
 
 
-def about(kind: str) -> Kind:
+def about(kind: str, of_workers: bool = False) -> Kind:
     """Return the texts of a kind. They are empty for a kind of a user's own checker."""
-    return kinds().get(plain_name(kind), Kind("", "", ""))
+    found = kinds().get(plain_name(kind), Kind("", "", ""))
+    return (
+        Kind(found.topic, found.library_rule or found.rule, found.library_cause or found.cause) if of_workers else found
+    )

@@ -40,6 +40,8 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "revoke": ("ended the lease",),
     "attach": ("attached the value {argument} to the lease",),
     "campaign": ("became the leader of term {term} for {ttl_s} s, under the name {id}",),
+    "lead": ("was the leader",),
+    "die": ("died with task {key}", "died"),
     "resign": ("stepped down as the leader",),
     "leader": ("was told that {id} leads in term {term}", "was told that {answer} leads", "was told that nobody leads"),
     "submit": ("submitted task {key}", "submitted the task"),

@@ -14,6 +14,7 @@ from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
+from kingslayer.reports.vocabulary import vocabulary
 from kingslayer.reports.witness import Events, Span, active_faults, latest
 from kingslayer.time_format import Clock
 from kingslayer.verdict import Anomaly, Coverage, Summary
@@ -89,11 +90,12 @@ def sentence(summary: Summary, history: History) -> str:
     keys = history.columns.keys
     where = "" if [*keys] == [None] else f" on {words.amount(len(keys), 'key')}"
     size = f"The history has {words.amount(summary.ops.invoke, 'operation')}{where}."
+    subject = vocabulary(history).subject
     meaning = {
-        "valid": " ".join(summary.proved) or "All of them agree with what the system promises.",
-        "invalid": "The system broke a promise. The operations below each anomaly prove it.",
+        "valid": " ".join(summary.proved) or f"All of them agree with what the {subject} promises.",
+        "invalid": f"The {subject} broke a promise. The operations below each anomaly prove it.",
         "unknown": "No anomaly was found, but a part of the history could not be decided:",
-        "error": "No anomaly was found, but that is no evidence of a correct system:",
+        "error": f"No anomaly was found, but that is no evidence of a correct {subject}:",
     }
     return f"{size} {meaning[summary.verdict]}"
 
@@ -175,7 +177,8 @@ def _anomalies(summary: Summary, history: History, columns: int, most: int) -> l
 def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     spans = Events(history).spans(anomaly.witness)
     lines = [name_of(anomaly), *_indented(words.sentence(anomaly.summary), columns)]
-    for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=bool(history.clock.unit)):
+    timed, of_workers = bool(history.clock.unit), vocabulary(history).of_workers
+    for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
@@ -186,16 +189,16 @@ def _indented(text: str, columns: int) -> list[str]:
     return textwrap.wrap(text, columns, initial_indent="  ", subsequent_indent="  ")
 
 
-def _table(spans: Sequence[Span], columns: int, *, timed: bool) -> list[str]:
+def _table(spans: Sequence[Span], columns: int, *, timed: bool, of_workers: bool) -> list[str]:
     """Return a table of operations with their times, or with the indexes of their events if there are no times."""
     if not spans:
         return []
-    rows = [(*(("start", "end") if timed else ("events",)), "process", "node", "operation", "outcome")]
+    who = ("who",) if of_workers else ("process", "node")
+    rows = [(*(("start", "end") if timed else ("events",)), *who, "operation", "outcome")]
     rows += [
         (
             *((span.start, span.end) if timed else (span.events,)),
-            words.cut(span.process),
-            words.cut(span.node) or "-",
+            *(words.cut(span.process), words.cut(span.node) or "-")[: len(who)],
             words.cut(span.asked, _CELL_CHARS),
             words.cut(span.outcome_text, _CELL_CHARS),
         )

@@ -13,6 +13,7 @@ from kingslayer.history import FaultWindow, History
 from kingslayer.long_values import Excerpts
 from kingslayer.op import INITIAL, NEMESIS, Op
 from kingslayer.reports import phrases, words
+from kingslayer.reports.vocabulary import vocabulary
 
 Moment = tuple[int, float]
 """The time of an event in ns, and its place in the history. The place orders events that have the same time."""
@@ -75,6 +76,7 @@ class Events:
     def __init__(self, history: History) -> None:
         self._events = history.events
         self._clock = history.clock
+        self._of_workers = vocabulary(history).of_workers
 
     @cached_property
     def _rows(self) -> dict[int, int]:
@@ -97,7 +99,7 @@ class Events:
         beside = Excerpts(words.full_text(value) for value in values if value not in (None, UNSET))
         times = {op.time for call in calls.values() for op in call if op and op.process != INITIAL}
         texts = dict(zip(times, self._clock.texts(*times), strict=True))
-        found = (_span(*call, beside, texts, self._row) for call in calls.values())
+        found = (_span(*call, beside, texts, self._row, self._of_workers) for call in calls.values())
         return tuple(sorted(found, key=lambda span: span.begins))
 
     def _call(self, row: int) -> tuple[Op, Op | None]:
@@ -120,7 +122,12 @@ class Events:
 
 
 def _span(
-    invoke: Op, complete: Op | None, beside: Excerpts, times: Mapping[int, str], row: Callable[[int], int]
+    invoke: Op,
+    complete: Op | None,
+    beside: Excerpts,
+    times: Mapping[int, str],
+    row: Callable[[int], int],
+    of_workers: bool,
 ) -> Span:
     """Return an operation in words.
 
@@ -129,7 +136,9 @@ def _span(
         beside: the values of all operations of the witness.
         times: the text of each time.
         row: returns the place of an event in the history, from its index.
+        of_workers: whether its node names a worker, who is then its process.
     """
+    worker = f"worker {words.cut(invoke.node)}" if of_workers and invoke.node else ""
     initial, last = invoke.process == INITIAL, complete or invoke
 
     def show(value: Any) -> str:
@@ -147,8 +156,8 @@ def _span(
         ends=(last.time, row(last.index) + 0.5),
         start="" if initial else times[invoke.time],
         end="" if initial else times[complete.time] if complete else "—",
-        process=words.process_text(invoke.process),
-        node=words.cut(invoke.node or ""),
+        process=worker or words.process_text(invoke.process),
+        node="" if worker else words.cut(invoke.node or ""),
         key="" if invoke.key is None else words.key_text(invoke.key),
         label=words.cut(
             show_short(invoke.value) if initial else phrases.label(invoke, complete, show_short), _LABEL_CHARS
@@ -156,7 +165,7 @@ def _span(
         asked=show(invoke.value) if initial else words.asked_text(invoke, show),
         outcome=complete.type if complete else "info",
         outcome_text="" if initial else words.outcome_text(invoke, complete, show),
-        did=words.cut(f"{_subject(invoke)} {phrases.did(invoke, complete, show)}", 400),
+        did=words.cut(f"{worker or _subject(invoke)} {phrases.did(invoke, complete, show)}", 400),
     )
 
 

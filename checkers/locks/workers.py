@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from typing import Final
 
 import msgspec
 
 from kingslayer.history import History, Operation
 from kingslayer.op import GONE
 
+CANCELLED: Final = "cancelled at"
+"""How the error of a call begins that a fault has cancelled."""
+
 
 def name_of(operation: Operation) -> str:
     """Return who called an operation, for messages: "worker w3"."""
     return f"worker {operation.invocation.node}" if operation.invocation.node else operation.who
+
+
+def was_cancelled(operation: Operation) -> bool:
+    """Return whether a fault has cancelled an operation."""
+    return bool(operation.completion and str(operation.completion.error).startswith(CANCELLED))
 
 
 class Life(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, holds_of
-from kingslayer.checkers.locks.workers import Lives, name_of
+from kingslayer.checkers.locks.workers import Lives, name_of, was_cancelled
 from kingslayer.checkers.words import seconds
 from kingslayer.history import NEVER_COMPLETES, History, Operation
 from kingslayer.verdict import Verdict
@@ -22,30 +22,36 @@ class Delivery:
 
     Detects: "lost task": a task waits, and idle workers are told for `wait_s` that there is none.
 
-    Cannot detect: the loss of a task that failed or was claimed twice, since no number of retries is promised; as many
-    losses as there are claims of unknown outcome, where the verdict is unknown.
+    Cannot detect: the loss of a task that failed or was claimed twice, since no number of retries is promised; losses
+    that claims of unknown outcome may explain, where the verdict is unknown.
 
     Cost: O(n).
 
-    Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task, so more
-    tasks than that must be missing. One empty answer proves nothing, because a claim may lose a race. The wait begins
-    with the first empty answer after all other work and the last heal. Each answer adds at most a tenth of `wait_s` to
-    it, so a machine that stalls does not use it up.
+    Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task. If
+    claims expire and its worker is gone, the task must come back, unless that was its second worker. More tasks must
+    be missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The
+    wait begins with the first empty answer after all other work, the last heal, and the end of those workers. Each
+    answer adds at most a tenth of `wait_s` to it, so a machine that stalls does not use it up.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
+        expires: whether claims do.
     """
 
     wait_s: float
+    expires: bool = False
     name = "delivery"
 
     def check(self, history: History) -> Verdict:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
-        missing = _missing(history)
-        if len(missing) <= sum(claim.outcome == "info" for claim in history.operations(["claim"])):
+        missing, lives = _missing(history), Lives(history)
+        unknown = [claim for claim in history.operations(["claim"]) if claim.outcome == "info"]
+        gone_ns = [life.gone_ns for claim in unknown if self.expires and (life := lives.of(claim))]
+        needed = sorted(2 if each.invocation.f == "submit" else 1 for each in missing)  # claims that lose each task
+        if sum(needed[: max(0, len(needed) - (len(unknown) - len(gone_ns)))]) <= len(gone_ns):
             reason = f"{len(missing)} tasks are missing, but claims of unknown outcome may have taken them"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
-        empty = _last_refusals(history)
+        empty = _last_refusals(history, max(gone_ns, default=0))
         if not _asked_for(self.wait_s, empty):
             return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
         task, cause = missing[0].invocation.key, missing[0]
@@ -55,7 +61,10 @@ class Delivery:
             f"the task {task} {what} at {at}, and no worker got it afterwards: {len(empty):,} claims from {first} to "
             f"{last} found no task (tasks missing: {len(missing)})"
         )
-        return verdict_of(self.name, [Finding("lost task", summary, events_of(cause, empty[0], empty[-1]), task)])
+        suspects = [claim for claim in unknown if claim.completion and claim.completion.time > cause.begin_ns][:1]
+        summary += "".join(f"; {_told(claim)}" for claim in suspects)
+        evidence = events_of(cause, *suspects, empty[0], empty[-1])
+        return verdict_of(self.name, [Finding("lost task", summary, evidence, task)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,16 +79,19 @@ class Succession:
     Cost: O(n).
 
     Why it is sound: the last grant was given back, or its timeout is part of the wait. Whoever else may hold the lock
-    had a call of unknown outcome. Then holds must expire, and the wait begins when that worker is gone, so that it
-    renews nothing. The wait is measured as in Delivery, so neither a stall nor a fault uses it up.
+    had a call of unknown outcome. Then holds must expire, or the call was a request that was cancelled. The wait begins
+    when that worker is gone, so that it renews nothing. It is measured as in Delivery, so neither a stall nor a fault
+    uses it up.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
         expires: whether they do.
+        lasts_for_ever: whether they are known not to. Then a request that is cancelled must leave nothing behind.
     """
 
     wait_s: float
     expires: bool
+    lasts_for_ever: bool = False
     name = "succession"
 
     def check(self, history: History) -> Verdict:
@@ -94,7 +106,9 @@ class Succession:
         doubts = [each for each in operations if each.outcome == "info"]
         if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
             doubts.append(ending)  # a fault may have kept it from the server
-        gone_ns = [life.gone_ns if self.expires and (life := lives.of(each)) else NEVER_COMPLETES for each in doubts]
+        gone_ns = [
+            life.gone_ns if self._ends(each) and (life := lives.of(each)) else NEVER_COMPLETES for each in doubts
+        ]
         refusals = _last_refusals(history, max(gone_ns, default=0))
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
@@ -103,10 +117,14 @@ class Succession:
         if not ((is_given_back or self.expires) and _asked_for(self.wait_s, refusals)):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason,))
-        why = "was given back" if is_given_back and not cause else "should have expired"
+        why = "was given back" if is_given_back and not (cause and self.expires) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
         evidence = events_of(*filter(None, (grant, ending, cause, refusals[0], refusals[-1])))
         return verdict_of(self.name, [Finding("stuck", summary + since, evidence)])
+
+    def _ends(self, call: Operation) -> bool:
+        """Return whether what a call may have left behind must end when its worker is gone."""
+        return self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
 
 
 def _told(call: Operation) -> str:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from kingslayer.errors import ClientError, ContractError, Definite, OpError
@@ -81,6 +84,8 @@ class FunctionClient:
             case "acquire":
                 if not await self._call("acquire"):
                     raise Definite("the lock is taken", None)
+                if self._board.has_record_lock is None:
+                    self._board.has_record_lock = isinstance(self._worker, Instance) and _has_record_lock()
             case "lead" if CAMPAIGN in self._shared.methods:
                 return await self._term()
             case "lead":
@@ -151,3 +156,10 @@ class FunctionClient:
         if not is_on_purpose:
             recorder.exception("run", seat, ClientError("its process has ended by itself"))
         recorder.record(f"{GONE}:{seat}", "info", GONE, seat, None, life)
+
+
+def _has_record_lock() -> bool:
+    """Return whether this process has a POSIX record lock for writing."""
+    with suppress(OSError):
+        return bool(re.search(rf"POSIX +ADVISORY +WRITE +{os.getpid()} ", Path("/proc/locks").read_text()))
+    return False

@@ -27,7 +27,8 @@ def criteria(record: RunRecord) -> Criteria:
         raise HistoryError(f"the settings in run.json are damaged: {error}") from None
     wait_s, expires, deadline_s = promises.wait_s, bool(promises.tested_timeout_s), promises.deadline
     exclusion = OneHolder(promises.timeout, promises.checks_owner) if deadline_s is None else OneBeliever(deadline_s)
-    progress = Delivery(wait_s) if record.config.workload == "claims" else Succession(wait_s, expires)
+    succession = Succession(wait_s, expires, lasts_for_ever=promises.timeout is None)
+    progress = Delivery(wait_s, expires) if record.config.workload == "claims" else succession
     untested = f"expiry was not tested: that needs a time_limit of {TIMEOUTS_MIN} timeouts"
     return Criteria(
         lambda: [exclusion, progress, Outcomes(promises.patience)],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from random import Random
@@ -31,8 +32,8 @@ GROUPS: Final[Mapping[str, Sequence[str]]] = {
 }
 """Names in `faults` that stand for those of several families that the run can have."""
 
-FIRST_POINT: Final = {"call": "take", "request": 2}
-"""Where the first fault of each family hits a worker: the most can go wrong there, and a run has few faults."""
+FIRST_POINTS: Final = (("take", 2), ("take", 3), ("give", 2))
+"""Where the first faults of a family hit a worker, since a run has few faults. Pauses take them in a random order."""
 
 
 def worker_faults(in_processes: bool, is_async: bool) -> dict[str, str]:
@@ -88,20 +89,24 @@ def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str]
         return schedule
     random = Random(f"schedule-{config.seed}")  # noqa: S311 - reproducible, not secret
     phase = Phase(0.0, config.time_limit_s, config.interval_s, dict.fromkeys(families, 1))
-    steps, seen = [], set[str]()
+    steps, seen = [], Counter[str]()
+    points = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
     planned = plan([phase], (), seats, random).steps
     for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
         stop_s = max(step.stop_s, min(step.start_s + lasts_s, 0.1 * step.start_s + 0.9 * next_s))
-        steps.append(replace(step, stop_s=round(stop_s, 3), params=_aimed(step, step.kind not in seen, seats, random)))
-        seen.add(step.kind)
+        params = _aimed(step, seen[step.kind], points.get(step.kind, FIRST_POINTS), seats, random)
+        steps.append(replace(step, stop_s=round(stop_s, 3), params=params))
+        seen[step.kind] += 1
     return Schedule(tuple(steps))
 
 
-def _aimed(step: Step, is_first: bool, seats: Sequence[str], random: Random) -> dict[str, Any]:
+def _aimed(
+    step: Step, earlier: int, points: Sequence[tuple[str, int]], seats: Sequence[str], random: Random
+) -> dict[str, Any]:
     """Return the parameters of a step. The first fault of a family, and half of the others, hit the holder."""
-    if step.kind in WORKER_FAMILIES:
-        return dict(FIRST_POINT) if is_first else step.params
-    if "target" in step.params and (is_first or random.random() < 0.5):
+    if "call" in step.params and earlier < len(points):
+        return dict(zip(("call", "request"), points[earlier], strict=True))
+    if "target" in step.params and (not earlier or random.random() < 0.5):
         return step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(seats)}
     return step.params
 

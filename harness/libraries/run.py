@@ -21,7 +21,7 @@ from kingslayer.errors import AnomalyFound, HarnessError, Inconclusive, UsageErr
 from kingslayer.harness.libraries.instance import Connect, Recipe, Refusal
 from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.server import Server
-from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library
+from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library, current_test
 from kingslayer.harness.libraries.variation import varied
 from kingslayer.harness.run.judge import exception_remarks, stall_remarks
 from kingslayer.harness.run.observer import Quiet, Result
@@ -151,7 +151,7 @@ class Workers:
         seed = self.seed
         if seed is None:
             seed = OPTIONS["seed"].read(os.environ.get(SEED) or secrets.randbelow(10**6), SEED)
-        test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+        test = current_test()
         return RunConfig(
             system=self._name,
             nodes=self.count,

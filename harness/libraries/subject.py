@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -31,8 +32,11 @@ from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.runner import Job, Run, Started, Subject
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
+from kingslayer.history import History
+from kingslayer.verdict import Summary
 
 INTERVAL_MIN_S: Final = 1.0
+RECORD_LOCK: Final = "this looks like a POSIX record lock, which does not separate threads: give processes=True"
 
 
 class Kind(NamedTuple):
@@ -48,6 +52,11 @@ CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("f
 LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
 LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
 ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
+
+
+def current_test() -> str:
+    """Return the id of the test that pytest runs now; empty outside of a test."""
+    return os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
 
 
 @dataclass
@@ -70,6 +79,10 @@ class Library(Subject):
     in_processes: bool = False
     server: Server | None = None
     kind = "library"
+    has_workers = True
+
+    def __post_init__(self) -> None:
+        self.test = current_test()
 
     def name(self) -> str:
         """Return the name of the class, and what is checked."""
@@ -182,3 +195,9 @@ class Library(Subject):
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the checkers of exclusion and of progress."""
         return criteria(record)
+
+    def explained(self, summary: Summary, history: History) -> Summary:
+        """Add a remark if threads may have caused the anomaly."""
+        if summary.anomalies and self._shared.board.has_record_lock:
+            return replace(summary, reasons=(*summary.reasons, RECORD_LOCK))
+        return summary

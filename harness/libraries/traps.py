@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import io
+import socket
 import sys
 import types
 from collections.abc import Awaitable, Callable, Generator
@@ -10,26 +12,25 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NamedTuple
 
+from kingslayer.checkers.locks.workers import CANCELLED
 from kingslayer.errors import Indefinite
 
-REQUESTS: Final = frozenset(
-    {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "execute", "executemany", "commit"}
-    | {"open", "flock", "lockf", "fcntl", "link", "symlink", "unlink", "remove", "rename", "replace", "mkdir", "rmdir"}
-    | {"utime", "truncate", "ftruncate"}
+_CHANGES: Final = frozenset(
+    {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "open", "flock", "lockf", "fcntl", "utime"}
+    | {"link", "symlink", "unlink", "remove", "rename", "replace", "mkdir", "rmdir", "truncate", "ftruncate"}
 )
-"""Functions in C with these names may change what other processes see. In an async call, each wait is a request."""
+_OUTSIDE: Final = (types.ModuleType, socket.socket, io.FileIO)
+"""A function in C with one of those names is a request if it belongs to one of these, or to a connection of ssl."""
 
-_QUERIES: Final = ("execute", "commit")
-"""Functions in Python with these names count too: a driver that is compiled as a whole shows nothing else."""
-
-_IN_MEMORY: Final = (str, bytes, bytearray, list, set, types.GeneratorType, types.CoroutineType)
+_QUERIES: Final = ("execute", "executemany", "commit")
+"""Any function with these names is a request: the driver of a database may show nothing else."""
 
 
 class Trap(NamedTuple):
     """A point in one call.
 
     Attributes:
-        request: the call stops before its request of this number.
+        request: the call stops before its request of this number. In an async call, each wait ends a request.
         reached: gets the place, such as "lock.py:120", and returns whether to cancel the call.
     """
 
@@ -44,7 +45,7 @@ def call_plain(function: Callable[[], Any], request: int, stop: Callable[[str], 
     def watch(frame: FrameType, event: str, called: Any) -> None:
         nonlocal left
         if event == "c_call":
-            left -= called.__name__ in REQUESTS and not isinstance(called.__self__, _IN_MEMORY)
+            left -= _is_request(called.__name__, called.__self__)
         elif event == "call":
             left -= frame.f_code.co_name in _QUERIES
         if not left:
@@ -58,6 +59,11 @@ def call_plain(function: Callable[[], Any], request: int, stop: Callable[[str], 
         return function()
     finally:
         sys.setprofile(before)
+
+
+def _is_request(name: str, owner: object) -> bool:
+    """Return whether a function in C may change what other processes see."""
+    return name in _QUERIES or (name in _CHANGES and (isinstance(owner, _OUTSIDE) or type(owner).__module__ == "_ssl"))
 
 
 async def call_async(call: Awaitable[Any], trap: Trap) -> Any:
@@ -81,7 +87,7 @@ async def call_async(call: Awaitable[Any], trap: Trap) -> Any:
         return await task
     except asyncio.CancelledError:
         if cancelled_at and not ((caller := asyncio.current_task()) and caller.cancelling()):
-            raise Indefinite(f"cancelled at {cancelled_at[0]}") from None
+            raise Indefinite(f"{CANCELLED} {cancelled_at[0]}") from None
         raise
 
 

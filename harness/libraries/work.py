@@ -14,6 +14,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from kingslayer.checkers.locks.holders import HOLDS_MIN
 from kingslayer.generator.base import Context, Generator, Source, Wait, fork
 from kingslayer.generator.script import Script, script
 from kingslayer.harness.libraries.promises import OVERLAP_S, Promises
@@ -29,6 +30,9 @@ RUSH_ROUND_S: Final = 0.005
 
 POLL_S: Final = 0.1
 """How often an elector is asked what its callbacks have said."""
+
+GRANTS_MIN: Final = 2 * HOLDS_MIN
+"""On a slow machine, workers go on after the time limit until there were so many grants outside of rushes."""
 
 FATES: Final = {"brief": 0.76, "any length": 0.04, "dies": 0.06, "slow": 0.14}
 """The shares of what happens to a holder. Only where holds expire, it dies or is slow."""
@@ -48,6 +52,7 @@ class Board:
         held: by seat, the task that was claimed last.
         holder: the seat that got something last.
         present: the seats whose first object has been made.
+        has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
     """
 
     def __init__(self, run: str) -> None:
@@ -57,6 +62,7 @@ class Board:
         self.held: dict[str, str] = {}
         self.holder: str | None = None
         self.present: set[str] = set()
+        self.has_record_lock: bool | None = None
 
     def new_name(self, prefix: str) -> str:
         """Return a name for a worker or a task."""
@@ -97,6 +103,7 @@ class Work:
     absent: list[str]
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
+    _grants: int = 0
     _is_handed_over: bool = False
     _believed_s: dict[str, float] = field(default_factory=dict)
     _fates: Iterator[str] = field(default_factory=lambda: iter(FIRST_FATES))
@@ -111,8 +118,10 @@ class Work:
         """Submit tasks, claim them, and report on them."""
         board, has_won = self.board, False
         yield from self._arrive(seat)
-        while self._running() or (board.waiting and self._patient()):
-            if self._running() and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
+        while (submits := self._running() or len(board.claims) < GRANTS_MIN) or board.waiting:
+            if not (self._running() or self._patient()):
+                return
+            if submits and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
                 yield from self._submit()
             yield self._next_round_s(has_won)
             if has_won := (yield Call("claim")) == "ok":
@@ -161,7 +170,7 @@ class Work:
                 continue
             self._believed_s[seat] = self.now_s()
             if since_s is None:
-                since_s, is_last = self.now_s(), self._granted(seat)
+                since_s, is_last = self.now_s(), self._granted(seat, least=0)
             if self._may_go(seat, since_s):
                 if "resign" in self.methods and random.random() < 0.5:
                     yield Call("resign")
@@ -178,7 +187,7 @@ class Work:
         if any(other != seat and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
         if not self._running():
-            return True
+            return now_s - since_s > OVERLAP_S / 2
         return min(now_s - since_s, self.next_fault_s() - now_s) > 1.5 * timeout_s + OVERLAP_S / 2
 
     def _arrive(self, seat: str) -> Script:
@@ -188,9 +197,10 @@ class Work:
                 self.absent.remove(seat)
             yield ROUND_S
 
-    def _granted(self, seat: str) -> bool:
+    def _granted(self, seat: str, least: int = GRANTS_MIN) -> bool:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
-        is_last = not self._running()
+        self._grants += not self._is_rush()
+        is_last = not self._running() and self._grants >= least
         self._is_handed_over |= is_last and seat != self.board.holder
         self.board.holder, self._progress_s = seat, self.now_s()
         return is_last
@@ -208,8 +218,8 @@ class Work:
             yield ending
             return
         timeout_s, longest_s = self.promises.tested_timeout_s, self.promises.longest_hold_s
-        fate = next(self._fates, None) or random.choices([*FATES], [*FATES.values()])[0]
-        match fate if self._running() else "brief":
+        drawn = random.choices([*FATES], [*FATES.values()])[0] if self._running() else "brief"
+        match fate := next(self._fates, drawn):
             case "host" | "longest" if self.absent:
                 yield from self._host(longest_s, stays=fate == "longest")
             case "longest" if not timeout_s:

@@ -38,7 +38,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.history import History, HistoryWarning
 from kingslayer.nemesis.schedule.follow import follow, workers_needed
-from kingslayer.op import END, RUN, Call
+from kingslayer.op import END, RUN, WORKERS, Call
 from kingslayer.protocols import Client
 from kingslayer.quoting import command_line
 from kingslayer.release import VERSION
@@ -76,11 +76,15 @@ class Subject(ABC):
         kind: its name in run.json, by which `kingslayer check` finds the criteria again (harness/subjects.py).
         config: with all defaults filled in.
         schedule: of the faults. At its end, the subject may add what the faults have decided.
+        has_workers: whether it is a library with workers, of which reports then speak in place of nodes.
+        test: the name of the test that does the run, for reports.
     """
 
     kind: str
     config: RunConfig
     schedule: Schedule = Schedule()
+    has_workers = False
+    test = ""
 
     def name(self) -> str:
         """Return the name of the folder in the store that keeps its runs."""
@@ -213,6 +217,7 @@ class Run:
             config=self.subject.config,
             name=self.folder.path.parent.name,
             started=self.folder.path.name,
+            test=self.subject.test,
             nodes=dict(started.nodes),
             versions={**versions, **started.versions},
             settings=dict(started.settings),
@@ -222,6 +227,8 @@ class Run:
 
     async def _drive(self, started: Started) -> None:
         subject, config, faults = self.subject, self.subject.config, started.faults
+        if subject.has_workers:
+            self.recorder.record(RUN, "info", WORKERS, None, None, None)
         jobs = await subject.prepare(self)
         workers = workers_needed(subject.schedule)
         drive = Drive(

@@ -28,7 +28,7 @@ class Listed(NamedTuple):
     Attributes:
         name, started: it is stored in store/<name>/<started>.
         started_s: the same time, in seconds since 1970.
-        system: with its version and its options.
+        system: with its version, its options, and the test of a library.
         anomaly: the first one, or else the error.
         missed: the chosen faults that were not in its schedule.
         command: that replays the run.
@@ -68,8 +68,9 @@ def read(folder: RunFolder) -> Listed:
         if record := folder.record():
             config = record.config
             options = (f"{name}={value}" for name, value in (config.facets | config.options).items())
+            test = record.test and f"in {record.test}"
             found = found._replace(
-                system=words.cut(" ".join(filter(None, [config.system, config.version, *options])), 200),
+                system=words.cut(" ".join(filter(None, [config.system, config.version, *options, test])), 200),
                 workload=words.cut(config.workload),
                 faults=words.cut(", ".join(config.nemesis) or config.schedule or "none", 200),
                 missed=", ".join(sorted({*config.nemesis} & {*FAMILIES} - {*families_of(record.schedule)})),

@@ -249,6 +249,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         subject: the kind of thing that was tested, such as "cluster".
         config: of the run, with all defaults filled in.
         name, started: the run is stored in store/<name>/<started>.
+        test: the name of the test that did the run; empty if the configuration says enough.
         nodes: address of each node by its name.
         versions: of kingslayer, Python, the Linux kernel, the backend and the system.
         settings: of the servers, as far as they were drawn from the seed; or the options of another subject.
@@ -260,6 +261,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     config: RunConfig
     name: str
     started: str
+    test: str = ""
     nodes: dict[str, str] = {}
     versions: dict[str, str] = {}
     settings: dict[str, Any] = {}

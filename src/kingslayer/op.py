@@ -33,6 +33,9 @@ RUN = "run"
 FINAL = "final"
 """`f` of the last phase, after all faults are healed. The invocation names the nodes that do not serve; ok ends it."""
 
+WORKERS = "workers"
+"""`f` of the first event of a run that tests a library. Then the `node` of an operation names the worker."""
+
 END = "end"
 """`f` of the last event of a run. `ok`: the run came to its end. `info`: a signal stopped it. `fail`: a part of the
 harness or of the user's code failed, and `error` says which. If this event is missing, the harness was killed."""
@@ -91,7 +94,7 @@ def is_no_client(process: str, f: str) -> bool:
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
         return f not in OF_CLIENTS
-    return (kind == RUN and f in (FINAL, END)) or (kind in _OF_NODES and f == kind)
+    return (kind == RUN and f in (WORKERS, FINAL, END)) or (kind in _OF_NODES and f == kind)
 
 
 _PLAIN = {int, str, type(None)}

@@ -9,9 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
+from kingslayer.checkers.elections.belief import OneBeliever
 from kingslayer.checkers.locks.holders import OneHolder
+from kingslayer.checkers.locks.outcomes import Outcomes
 from kingslayer.checkers.tasks.delivery import Delivery, Succession
-from tests.unit.checkers.histories import Did, history
+from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
 
 def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did:
@@ -20,7 +22,7 @@ def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did
     return Did(f, key, None, kind, UNSET if kind == "fail" else "t" if f == "claim" else None, begin, end, process)
 
 
-def kinds(checker: OneHolder | Delivery | Succession, *ops: Did) -> list[str]:
+def kinds(checker: OneHolder | OneBeliever | Delivery | Succession, *ops: Did | list[Did]) -> list[str]:
     """Return the kinds of the anomalies."""
     return [anomaly.kind for anomaly in checker.check(history(ops)).anomalies]
 
@@ -165,3 +167,98 @@ def test_a_claim_during_the_completion() -> None:
     ops = did(0, "claim", 0, 1), did(0, "complete", 2, 6), did(1, "claim", 3, 4)
     (found,) = OneHolder().check(history(ops)).anomalies
     assert (found.kind, "completed it, and never gave it back" in found.summary) == ("double claim", True)
+
+
+def gone(seat: str, alive: float, at: float) -> Did:
+    """Return the event that the first worker of a seat is gone."""
+    life = {"born_ns": 0, "alive_ns": int(alive * SECOND_NS)}
+    return Did("gone", None, life, "info", None, NO_CALL, at, f"gone:{seat}", seat)
+
+
+def test_a_release_of_unknown_outcome_excuses_once() -> None:
+    """It may free a lock at any later time, but not two of them."""
+    lost = did(0, "acquire", 0, 1), did(0, "release", 2, 3, "info")
+    once = did(1, "acquire", 30, 31), did(2, "acquire", 32, 33), did(1, "release", 34, 35), did(2, "release", 36, 37)
+    twice = did(3, "acquire", 60, 61), did(4, "acquire", 62, 63)
+    assert kinds(OneHolder(20), *once) == kinds(OneHolder(20), *lost, *once, *twice) == ["double grant"]
+    assert kinds(OneHolder(20), *lost, *once) == []
+    assert "checks_owner=True" in OneHolder(20).check(history([*lost, *once])).reasons[-1]
+
+
+def test_a_hold_may_end_with_its_process() -> None:
+    """It lasts only for as long as its worker certainly lived."""
+    both = did(0, "acquire", 0, 1)._replace(node="w1"), did(1, "acquire", 3, 5)
+    assert kinds(OneHolder(), *both, gone("w1", 4, 7)) == []
+    assert (
+        kinds(OneHolder(), *both, gone("w1", 6, 7)) == kinds(OneHolder(), *both, gone("w2", 4, 7)) == ["double grant"]
+    )
+
+
+def test_what_a_worker_that_is_gone_may_have_had_must_expire() -> None:
+    """The wait begins after its end and after the last heal."""
+    turn = did(0, "acquire", 0, 1), did(0, "release", 2, 3), did(1, "acquire", 4, 5, "info")._replace(node="w2")
+    expiring = Succession(10, expires=True)
+    assert kinds(expiring, *turn, gone("w2", 5, 6), *REFUSALS) == ["stuck"]
+    assert kinds(expiring, *turn, *REFUSALS) == kinds(expiring, *turn, gone("w2", 5, 15), *REFUSALS) == []
+    assert kinds(expiring, *turn, gone("w2", 5, 6), fault("pause-worker", 6, 15), *REFUSALS) == []
+    lasting, cancelled = Succession(10, False, lasts_for_ever=True), turn[2]._replace(error="cancelled at a.py:1")
+    assert kinds(lasting, *turn, gone("w2", 5, 6), *REFUSALS) == []
+    assert kinds(lasting, *turn[:2], cancelled, gone("w2", 5, 6), *REFUSALS) == ["stuck"]
+
+
+def test_a_task_may_be_dropped_only_after_its_second_worker() -> None:
+    """One claim of unknown outcome does not explain its loss, if claims expire and that worker is gone."""
+    empty = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
+    first, second = ([did(n, "claim", 2, 3, "info")._replace(node=f"w{n}"), gone(f"w{n}", 3, 4)] for n in (1, 2))
+    submit, expiring = did(0, "submit", 0, 1), Delivery(10, expires=True)
+    assert kinds(expiring, submit, first, *empty) == ["lost task"]
+    assert kinds(expiring, submit, first, second, *empty) == kinds(expiring, submit, first[0], *empty) == []
+    assert kinds(Delivery(10), submit, first, *empty) == []
+
+
+def polls(process: int, terms: str) -> list[Did]:
+    """Return a worker's answers, one every 0.25 s: a digit is its term, "-" is none, and "." is no answer."""
+    return [
+        Did("lead", None, None, *(("fail", None) if term == "-" else ("ok", int(term))), at / 4, at / 4 + 0.01, process)
+        for at, term in enumerate(terms)
+        if term != "."
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "status"),
+    [
+        ("1111111111", "--11111111", "invalid"),
+        ("11111111--", "--11111111", "valid"),
+        ("1111122222", "--11111111", "valid"),
+        ("1111...111", "--11111111", "valid"),
+        ("1111111111", "----------", "unknown"),
+    ],
+)
+def test_two_believers(old: str, new: str, status: str) -> None:
+    """They are an anomaly only if both run, and neither is told to stop, for longer than the deadline."""
+    assert OneBeliever(1).check(history([polls(0, old), polls(1, new)])).status == status
+
+
+@given(st.lists(st.lists(st.sampled_from(["1111", "1111", "22", "-", ".", ".."]), max_size=5), min_size=2, max_size=3))
+@settings(max_examples=60, deadline=None)
+def test_believers_agree_with_a_search(parts: list[list[str]]) -> None:
+    """There is an anomaly exactly if, in some window that is long enough, two workers stay in their terms."""
+    rows = ["".join(each).ljust(20, ".") for each in parts]
+
+    def believes(row: str, begin: int, end: int) -> bool:
+        spans = (row[a : b + 1] for a in range(begin + 1) for b in range(end, len(row)))
+        return any(
+            span[0] == span[-1] != "." and {*span} - {"."} in ({"1"}, {"2"}) and ".." not in span for span in spans
+        )
+
+    is_wrong = any(sum(believes(row, begin, begin + 5) for row in rows) > 1 for begin in range(15))
+    assert bool(kinds(OneBeliever(0.5), *(polls(n, row) for n, row in enumerate(rows)))) == is_wrong
+
+
+def test_a_call_that_hangs_is_told_unless_a_fault_explains_it() -> None:
+    """The remark accuses nobody."""
+    hang = did(0, "acquire", 0, 10, "info")._replace(node="w1", error="timed out")
+    found = Outcomes(10).check(history([hang]))
+    assert (found.status, found.reasons[0][:24]) == ("valid", "worker w1 hangs: acquire")
+    assert Outcomes(10).check(history([hang, fault("silence", 1, 2)])).reasons == ()

@@ -82,11 +82,11 @@ class Elector(Lease):
 
 
 class Queue:
-    """An async queue whose claims expire."""
+    """An async queue whose claims expire. With the bug "two steps", a claim gets its expiry by a second statement."""
 
-    def __init__(self, folder, timeout_s, worker):
+    def __init__(self, folder, timeout_s, bug, worker):
         self.db = database(folder, "tasks (id PRIMARY KEY, owner, until)")
-        self.worker, self.timeout_s = worker, timeout_s + 0.01
+        self.worker, self.timeout_s, self.bug = worker, timeout_s + 0.01, bug
 
     async def ask(self, statement, *args):
         rows = self.db.execute(statement, args).fetchall()
@@ -99,7 +99,11 @@ class Queue:
     async def claim(self):
         free = f"SELECT id FROM tasks WHERE until < {NOW} LIMIT 1"
         claim = f"UPDATE tasks SET owner = ?, until = {NOW} + ? WHERE id = ({free}) RETURNING id"
-        return next((task for (task,) in await self.ask(claim, self.worker, self.timeout_s)), None)
+        for (task,) in await self.ask(claim, self.worker, 1e9 if self.bug == "two steps" else self.timeout_s):
+            if self.bug == "two steps":
+                await self.ask(f"UPDATE tasks SET until = {NOW} + ? WHERE id = ?", self.timeout_s, task)
+            return task
+        return None
 
     async def complete(self, task):
         return len(await self.ask("DELETE FROM tasks WHERE id = ? AND owner = ? RETURNING id", task, self.worker))
@@ -121,7 +125,7 @@ class Guarded:
         with GUARD:
             if self.path.exists():
                 return False
-            time.sleep(0.1)
+            time.sleep(0.2)
             self.path.touch()
             return True
 
