@@ -18,6 +18,7 @@ from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
 from kingslayer.harness.batch.hunt.mixes import mix_file
 from kingslayer.harness.batch.night.published import why_unpromised
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.configure import configure
@@ -41,8 +42,9 @@ VALUES: Final[Mapping[str, Sequence[float]]] = {
 FAULTS: Final = 4
 """A run has time for so many."""
 OF_SYSTEMS: Final = ("settings", "entries")
-OF_WORKLOADS: Final = ("keys", "hot_keys")
-"""The options that it varies, of shipped systems and of workloads. None of their values weakens a promise."""
+OF_WORKLOADS: Final = ("keys", "hot_keys", "old_reads")
+"""The options that it varies, of shipped systems and of workloads. None of their values weakens a promise.
+The default, which everybody tests, comes half as often as another value."""
 NONE: Final = "none"
 DRAWS_MAX: Final = 50
 
@@ -147,6 +149,18 @@ class Chooser:
             return error
         return None
 
+    def learn(self, outcome: Outcome) -> None:
+        """Drop a family that a run has refused. Some can tell only from the running server that they are impossible.
+
+        Raises:
+            UsageError: the user has named that family.
+        """
+        for name in tuple(self.families) if outcome.is_refused else ():
+            if (outcome.summary.error or "").startswith(f"no {name} with "):
+                if name in self._hunt.faults:
+                    outcome.require_possible()
+                self.families.remove(name)
+
     def choose(self, first_seed: int, number: int, folder: Path) -> Choice:
         """Return a run that is possible. Workloads and main families come in shuffled rounds, so each has its turn.
 
@@ -183,7 +197,7 @@ class Chooser:
         made = workloads.find(workload)({})
         offered = {name: made.options[name] for name in OF_WORKLOADS if name in made.options}
         offered |= {name: self._offered[name] for name in OF_SYSTEMS if name in self._offered}
-        options = {name: random.choice(choices) for name, choices in offered.items()}
+        options = {name: random.choice((*choices, *choices[1:])) for name, choices in offered.items()}
         varieties = [name.split("=") for name in self._system.facets if "=" in name]
         facets = {name: kind for name, kind in random.sample(varieties, len(varieties)) if name in made.facets}
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}

@@ -30,9 +30,11 @@ def search(chooser: Chooser, pool: Pool, journal: Journal, is_over: Callable[[],
 
     Raises:
         ClusterError: the first runs were all errors.
-        UsageError: hardly any run is possible.
+        UsageError: what the user has chosen is not possible.
     """
     done = {each.config.seed for each in journal.outcomes}
+    for outcome in journal.outcomes:
+        chooser.learn(outcome)
     mains: dict[int, str] = {}
 
     def configs() -> Iterator[RunConfig]:
@@ -47,6 +49,7 @@ def search(chooser: Chooser, pool: Pool, journal: Journal, is_over: Callable[[],
 
     errors = 0
     for count, outcome in enumerate(journaled(pool, journal, configs(), in_row), 1):
+        chooser.learn(outcome)
         yield outcome
         errors += outcome.summary.verdict == "error"
         if errors == count == GIVE_UP_AFTER:

@@ -14,7 +14,7 @@ from kingslayer.settings_files import read_toml
 from kingslayer.verdict import Anomaly
 
 _CRASHES: Final = ("server crashed", "restart loop", "panic")
-"""A weak promise does not explain these."""
+"""Only an entry that names them explains these."""
 
 
 class Published(Signs, frozen=True, kw_only=True):
@@ -51,4 +51,5 @@ def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
 def why_unpromised(config: RunConfig, name: str) -> str:
     """Return why nothing that a run checks is promised under a family of faults; "" if it is promised."""
     tags = (name, *family(name).effects)
-    return next((each.note for each in _of(config) if not each.kinds and each.are_possible(config, tags)), "")
+    entries = (each for each in _of(config) if not (each.versions or each.kinds))
+    return next((each.note for each in entries if each.are_possible(config, tags)), "")

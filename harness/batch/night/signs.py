@@ -18,7 +18,7 @@ class Signs(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         kinds, workloads: it has one of these. Empty allows all.
-        options: the run has no other value for any of them.
+        options: by name, a regular expression for the value that the run was given; "" stands for none.
         says: a regular expression that its summary contains.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
@@ -34,7 +34,7 @@ class Signs(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Say whether a run whose faults have these tags can show the signs."""
         return (
             (not self.workloads or config.workload in self.workloads)
-            and all(config.options.get(name, value) == value for name, value in self.options.items())
+            and all(re.fullmatch(value, str(config.options.get(name, ""))) for name, value in self.options.items())
             and all(has_tag(pattern, tags) for pattern in self.after)
         )
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.harness.batch.hunt import run
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.chooser import OF_WORKLOADS, Chooser, Hunt
 from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.outcome import Outcome
@@ -93,7 +93,7 @@ def test_only_what_is_promised_is_chosen():
 def test_a_described_system_can_be_hunted():
     """It gets the workloads of its facets, and no option of the hunt's."""
     described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
-    assert all({*each.options} <= {"keys", "hot_keys"} for each in chosen(described, 3))
+    assert all({*each.options} <= {*OF_WORKLOADS} for each in chosen(described, 3))
 
 
 def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
@@ -123,6 +123,16 @@ def test_a_hunt_resumes(monkeypatch):
     assert hunt(5).exit_code == 130
     after = answer(monkeypatch, "valid")
     assert (hunt(5).exit_code, after[0], [each.seed for each in after]) == (0, before[2], [2, 3, 4])
+
+
+def test_a_family_that_the_servers_refuse_is_dropped():
+    """Unless the user has asked for it."""
+    chooser = Chooser(Hunt("memory"), Place(1))
+    refused = Outcome(chooser.base, Summary(verdict="error", error="no kill with memory: no"), is_refused=True)
+    chooser.learn(refused)
+    assert chooser.families == ["partition", "pause", "none"]
+    with pytest.raises(UsageError, match="no kill with memory"):
+        Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
 
 
 def test_errors_are_no_pass(monkeypatch):

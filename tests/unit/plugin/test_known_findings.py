@@ -36,6 +36,8 @@ def paused(tmp_path_factory):
         ("lost early", True, {"version": "3.6.0"}, False),
         ("lost early", True, {"binary": "./etcd"}, False),
         ("stale read", True, {}, False),
+        ("divergence", False, {"options": {"old_reads": "in-writes"}}, True),
+        ("divergence", False, {"options": {"old_reads": "alone"}}, False),
         ("stale read", True, {"system": "nats"}, True),
         ("stale read", True, {"system": "nats", "options": {"reads": "direct"}}, False),
         ("lost update", True, {"system": "redis"}, True),
@@ -64,7 +66,8 @@ def test_the_entries_name_what_exists():
         assert {*each.kinds} <= kinds
         assert {*each.workloads} <= {*workloads.WORKLOADS}
         assert {*each.versions} <= {*system.versions}
-        assert all(system.options[name][0] == value for name, value in each.options.items())
+        offered = {**getattr(system, "options", {}), **workloads.find("keyspace")({}).options}
+        assert all(any(re.fullmatch(value, one) for one in offered[name]) for name, value in each.options.items())
 
 
 @pytest.mark.slow
