@@ -10,9 +10,8 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from random import Random
-from typing import Annotated, Any, Final, Literal, Protocol, cast
+from typing import Annotated, Any, Final, Literal, NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -29,6 +28,7 @@ END: Final = "the end of the call"
 """The place at which a call that succeeded with too few requests reaches a trap."""
 
 LOOKS_MAX: Final = 500
+REACH_MIN_S: Final = 0.25
 
 
 class Point(Params, frozen=True):
@@ -48,8 +48,18 @@ class Point(Params, frozen=True):
             raise ValueError("request is 0, or at least 2: a call has done nothing before its first request")
 
 
-Hit = Callable[[str, str, str], bool]
-"""Is called with a worker, its method and the place, while the worker waits at a trap. Returns whether to cancel."""
+class Ambush(NamedTuple):
+    """A trap that is set.
+
+    Attributes:
+        point: at which calls stop.
+        reached: is called with a worker, its method and the place while it waits there. Returns whether it was hit.
+        cancels: whether the call is then to be cancelled. Only async calls have such a trap.
+    """
+
+    point: Point
+    reached: Callable[[str, str, str], bool]
+    cancels: bool
 
 
 class Worker(Protocol):
@@ -66,12 +76,14 @@ class Crew(Protocol):
     """The workers of a run, as these faults see them.
 
     Attributes:
-        trap: the point at which workers call the function; None while no fault waits for one.
+        trap: None while no fault waits for a point.
+        misses: how many traps in a row nobody has reached.
         reach_s: how long it may take until a worker gets something. 0 if their calls can have no traps.
         pause_s: how long a pause must last, so that the paused worker loses what it has.
     """
 
-    trap: tuple[Point, Hit] | None
+    trap: Ambush | None
+    misses: int
     reach_s: float
     pause_s: float
 
@@ -99,24 +111,33 @@ class _Trap:
         self._crew, self._point = cast(Crew, cluster), point
         self._hit: dict[str, Any] = {}
 
-    async def _catch(self, point: Point, strike: Callable[[str, str], bool]) -> bool:
-        """Set the trap for a limited time, and return whether `strike` accepted a worker at a place."""
-        caught = asyncio.Event()
+    async def _catch(self, point: Point, strike: Callable[[str], bool], cancels: bool = False) -> bool:
+        """Set the trap, and return whether `strike` hit a worker.
+
+        Each miss halves the wait for the next trap, so that a lock that is stuck does not prolong the run.
+        """
+        crew, over = self._crew, asyncio.Event()
 
         def reached(name: str, method: str, place: str) -> bool:
-            if self._crew.trap is not trap or not strike(name, place):
+            if over.is_set():
                 return False
-            self._crew.trap, self._hit = None, {"nodes": [name], "inside": method, "at": place}
-            caught.set()
-            return isinstance(self, Cancel)
+            if cancels and place == END:
+                over.set()
+            elif strike(name):
+                self._hit = {"nodes": [name], "inside": method, "at": place}
+                over.set()
+            return bool(self._hit)
 
-        self._crew.trap = trap = (point, reached)
+        crew.trap = Ambush(point, reached, cancels)
         try:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(caught.wait(), self._crew.reach_s)
+            await asyncio.wait_for(over.wait(), max(REACH_MIN_S, crew.reach_s * 0.5**crew.misses))
+            crew.misses = 0
+        except TimeoutError:
+            crew.misses += 1
         finally:
-            self._crew.trap = None
-        return caught.is_set()
+            crew.trap = None
+            over.set()
+        return bool(self._hit)
 
 
 class _Signal(_Trap):
@@ -134,12 +155,12 @@ class _Signal(_Trap):
         crew = self._crew
         if not (self._point.request and crew.reach_s and await self._catch(self._point, self._strike)):
             names = [*filter(None, [await crew.leader()]), *crew.workers]
-            if (name := next((name for name in names if self._strike(name, "")), None)) is None:
+            if (name := next((name for name in names if self._strike(name)), None)) is None:
                 raise Definite("no worker runs")
             self._hit = {"nodes": [name]}
         return self._hit
 
-    def _strike(self, name: str, place: str) -> bool:
+    def _strike(self, name: str) -> bool:
         worker = self._crew.workers[name]
         if is_running := worker.state() == "running":
             worker.signal(self.number)
@@ -198,7 +219,7 @@ class Cancel(_Trap):
         """
         points = (Point(self._point.call, max(self._point.request, 2)), Point("take", 2), Point("give", 2))
         for point in dict.fromkeys(points):
-            if await self._catch(point, lambda _, place: place != END):
+            if await self._catch(point, lambda _: True, cancels=True):
                 return self._hit
         raise Definite("no async call waited for anything, so none could be cancelled")
 

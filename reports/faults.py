@@ -59,7 +59,7 @@ def params_text(fault: FaultWindow) -> str:
     head = []
     if "shape" in params:
         head.append(_shape(params))
-    if "target" in params:
+    if params.get("target"):
         head.append(f"of {_TARGETS.get(str(params['target']), words.plain(params['target']))}")
     unheard = fault.links("unheard")
     where = _links(unheard) if unheard else words.plain(params.get("nodes"))

@@ -11,7 +11,7 @@ from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.locks.workers import Lives, name_of
+from kingslayer.checkers.locks.workers import Life, Lives, name_of, was_cancelled
 from kingslayer.checkers.words import seconds
 from kingslayer.history import NEVER_COMPLETES, History, Operation
 from kingslayer.verdict import Verdict
@@ -85,8 +85,9 @@ class OneHolder:
     anything else, or when its timeout has passed since the *invocation* of the grant. Without `checks_owner`, it may
     also end by a late call of a former holder. That can make its own ending late in turn. A late call of unknown
     outcome may take effect at any later time, but only once: so each one excuses all up to the first conflict that
-    nothing else explains. A hold may end when its worker's process dies. A completion counts only if it returned
-    before its claim could have been lost.
+    nothing else explains. A hold may end when its worker's process dies. After a cancelled request, the same
+    object may be granted what that request got, so its timeouts count from there. A completion counts only if it
+    returned before its claim could have been lost.
 
     Args:
         timeout_s: how long a hold lasts at least; None: until its worker ends it.
@@ -122,13 +123,19 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
     last: dict[str, Hold] = {}
     length_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
     lives = Lives(history)
+    cancelled: dict[tuple[str | None, Life | None], int] = {}
     for operation in history.operations():
         if hold := last.pop(operation.who, None):
             life = lives.of(hold.grant)
             hold.ending = None if life and life.gone_ns < operation.begin_ns else operation  # the dead send nothing
-        if operation.answer and operation.invocation.f in GRANTS:
-            hold = last[operation.who] = Hold(operation, min(operation.begin_ns + length_ns, NEVER_COMPLETES))
-            hold.alive_ns = life.alive_ns if (life := lives.of(operation)) else NEVER_COMPLETES
+        if operation.invocation.f not in GRANTS or operation.outcome == "fail":
+            continue
+        worker = (operation.invocation.node, life := lives.of(operation))
+        if was_cancelled(operation):
+            cancelled.setdefault(worker, operation.begin_ns)
+        elif operation.answer:
+            expiry_ns = min(cancelled.get(worker, operation.begin_ns) + length_ns, NEVER_COMPLETES)
+            hold = last[operation.who] = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
             things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
     return dict(things)
 

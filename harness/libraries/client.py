@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
-from kingslayer.errors import ClientError, ContractError, Definite, OpError
+from kingslayer.checkers.locks.holders import GRANTS
+from kingslayer.checkers.locks.workers import CANCELLED
+from kingslayer.errors import ClientError, ContractError, Definite, Indefinite, OpError
 from kingslayer.harness.libraries.crew import Crew, Seat
 from kingslayer.harness.libraries.faults import Faults
 from kingslayer.harness.libraries.instance import ANSWERS, CAMPAIGN, OVER, Instance
@@ -21,6 +23,9 @@ from kingslayer.harness.libraries.work import Board
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.op import GONE, Call
 
+CALLS_AFTER_CANCEL: Final = 8
+"""So often an object is still asked for something after a cancel, as in a real program: it may be confused now."""
+
 
 @dataclass(frozen=True, slots=True)
 class Shared:
@@ -29,6 +34,8 @@ class Shared:
     Attributes:
         methods: those of the user's class that the run calls.
         expires: whether a worker that dies may keep what it has.
+        keeps: says for each cancelled call that takes something whether its object stays in use, or is closed at once.
+        kept: by seat, a client whose object stays in use.
     """
 
     crew: Crew
@@ -37,6 +44,8 @@ class Shared:
     recorder: Recorder
     methods: Mapping[str, bool]
     expires: bool
+    keeps: Iterator[bool]
+    kept: dict[str, FunctionClient] = field(default_factory=dict)
 
 
 class FunctionClient:
@@ -45,11 +54,15 @@ class FunctionClient:
     def __init__(self, shared: Shared, seat: Seat) -> None:
         self._shared, self._board, self._seat = shared, shared.board, seat
         self._worker: Instance | Process | None = None
+        self._calls_left: int | None = None
+        self._stays = False
         self._alive_ns = self._carried_bytes = 0
 
     async def open(self) -> None:
-        """Make the object of a new worker."""
-        seat = self._seat
+        """Make the object of a new worker, unless the last one stays in use."""
+        if self._worker is not None:
+            return
+        seat, self._calls_left = self._seat, None
         self._worker = worker = await seat.take()
         self._name = self._board.new_name(seat.name)
         self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
@@ -61,7 +74,10 @@ class FunctionClient:
             self._carried_bytes = server.relays[seat.name].carried_bytes
 
     async def close(self, is_polite: bool = True) -> None:
-        """Close the object, and kill its process if it has one."""
+        """Close the object, and kill its process if it has one. An object that stays in use is only put aside."""
+        if self._stays:
+            self._stays, self._shared.kept[self._seat.name] = False, self
+            return
         worker, self._worker = self._worker, None
         if worker is None:
             return
@@ -78,6 +94,11 @@ class FunctionClient:
             if not self._seat.is_hit:
                 await self._replace()
             raise Definite("not sent: the worker was dead")
+        if self._calls_left is not None and call.f in GRANTS:
+            self._calls_left -= 1
+            if self._calls_left < 0:
+                await self._replace()
+                raise Definite("not sent: a new worker takes over")
         match call.f:
             case "claim":
                 return await self._claim()
@@ -124,6 +145,9 @@ class FunctionClient:
         sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s()
         try:
             answer = await self._worker.call(method, args, self._trap(method))
+        except Indefinite as reason:
+            self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
+            raise
         except ContractError as mistake:
             if faults.have_begun:  # a library with a broken connection may raise anything
                 raise ClientError(mistake.message) from mistake
@@ -141,14 +165,17 @@ class FunctionClient:
             server.require_used(self._seat.name, self._carried_bytes if method == "acquire" else 0)
 
     def _trap(self, method: str) -> Trap | None:
-        if (trap := self._shared.crew.trap) is None or trap[0].call != ("take" if method in ANSWERS else "give"):
+        trap = self._shared.crew.trap
+        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give"):
             return None
-        point, hit = trap
 
         async def reached(place: str) -> bool:
-            return hit(self._seat.name, method, place)
+            is_cancelled = trap.reached(self._seat.name, method, place) and trap.cancels
+            if is_cancelled and method in ANSWERS and next(self._shared.keeps):
+                self._calls_left = CALLS_AFTER_CANCEL
+            return is_cancelled
 
-        return Trap(point.request, reached)
+        return Trap(trap.point.request, reached) if self._shared.methods[method] or not trap.cancels else None
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, seat = self._shared.recorder, self._seat.name

@@ -9,7 +9,7 @@ from typing import Any
 from kingslayer.harness.libraries.instance import Instance, Recipe
 from kingslayer.harness.libraries.processes import Forker, Process
 from kingslayer.harness.libraries.served import Served
-from kingslayer.nemesis.workers import Hit, Point
+from kingslayer.nemesis.workers import Ambush
 from kingslayer.relays import Link
 
 
@@ -107,7 +107,8 @@ class Crew:
         self.workers: dict[str, Seat] = {}
         self.nodes: dict[str, Any] = {}
         self.server: Served | None = None
-        self.trap: tuple[Point, Hit] | None = None
+        self.trap: Ambush | None = None
+        self.misses = 0
         self.reach_s = self.pause_s = 0.0
         self._holder = holder
 

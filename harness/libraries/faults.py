@@ -135,10 +135,11 @@ class Faults(Nemesis):
         """See Nemesis.invoke."""
         self.have_begun, is_over = True, call.f == HEAL
         try:
-            return await super().invoke(call)
+            result = await super().invoke(call)
         except Definite:
             is_over = True
             raise
         finally:
             if is_over:
                 self._left.pop(call.key, None)
+        return result | {"target": "", "note": ""} if "target" in result else result  # these speak of nodes and leaders

@@ -38,7 +38,7 @@ ANSWERS: Final[Mapping[str, tuple[Any, str]]] = {
 CAMPAIGN: Final = "campaign"
 METHODS: Final = (*ANSWERS, CAMPAIGN, "submit", "complete", "fail", "release", "resign", "close")
 OVER: Final = -1
-"""The term of an elector that has led, and whose campaign has returned."""
+"""The term of an elector whose campaign has returned, and not only to go on in the background."""
 
 
 class Recipe(NamedTuple):
@@ -120,7 +120,7 @@ class Campaign:
     """A user's `campaign` that runs in the background, and what its callbacks have said. Any thread may call them."""
 
     def __init__(self, campaign: Callable[..., Any], caller: Caller) -> None:
-        self._terms, self._leads = 0, False
+        self._terms, self._leads, self._blocks = 0, False, False
         self.task = asyncio.create_task(contained(caller.call, partial(campaign, self._started, self._stopped)))
 
     def term(self) -> int:
@@ -131,7 +131,10 @@ class Campaign:
         """
         if self.task.done():
             self.task.result()
-        return self._terms if self._leads else OVER if self._terms and self.task.done() else 0
+            if self._blocks or (self._terms and not self._leads):
+                return OVER
+        self._blocks |= self._leads and not self.task.done()
+        return self._terms if self._leads else 0
 
     def _started(self, *args: Any, **keywords: Any) -> _Done:
         self._terms += not self._leads

@@ -23,7 +23,7 @@ from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library, current_test
 from kingslayer.harness.libraries.variation import varied
-from kingslayer.harness.run.judge import exception_remarks, stall_remarks
+from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.run.runner import Run, write_report
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -198,6 +198,8 @@ def _required_valid(result: Result) -> Summary:
     if summary.interrupted:
         raise KeyboardInterrupt
     usual = [*stall_remarks(history), *(exception_remarks(history) if history.faults else ())]
+    kinds = {fault.kind for fault in history.faults}
+    usual += missed_remarks(history) if kinds >= {missed.kind for missed in history.missed} else ()
     doubts = [reason for reason in summary.reasons if reason not in usual]
     if summary.verdict == "valid" and not doubts:
         return summary

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import cycle
 from random import Random
 from typing import Final, NamedTuple
 
@@ -30,6 +31,7 @@ from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.work import Board, Seated, Work, newcomers
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.runner import Job, Run, Started, Subject
+from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
 from kingslayer.history import History
@@ -105,7 +107,8 @@ class Library(Subject):
             self._plan(crew, methods)
             await unless(run.stop, crew.prepare())
             faults, expires = Faults(crew, self.schedule), bool(self.promises.tested_timeout_s)
-            self._shared = Shared(crew, board, faults, run.recorder, methods, expires)
+            keeps = cycle(run.random.sample([False, True], 2))
+            self._shared = Shared(crew, board, faults, run.recorder, methods, expires, keeps)
             yield Started(
                 dict.fromkeys(names, "a worker"),
                 faults if self.schedule.steps else None,
@@ -177,7 +180,7 @@ class Library(Subject):
 
     def client(self, node: str) -> FunctionClient:
         """Return a new worker for a seat."""
-        return FunctionClient(self._shared, self._shared.crew.workers[node])
+        return self._shared.kept.pop(node, None) or FunctionClient(self._shared, self._shared.crew.workers[node])
 
     def generator(self, run: Run) -> Generator:
         """Return the script of each seat."""
@@ -191,6 +194,12 @@ class Library(Subject):
             absent=newcomers(seats),
         )
         return Seated(seats, partial(work.start, self.checked.steps))
+
+    async def finish(self, run: Run, drive: Drive) -> None:
+        """Close the objects that were put aside."""
+        for client in self._shared.kept.values():
+            with suppress(TookTooLong):
+                await limited(END_S, client.close)
 
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the checkers of exclusion and of progress."""

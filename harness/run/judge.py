@@ -157,7 +157,7 @@ def _problems(history: History, end: Op | None) -> list[str]:
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return what else a reader of the verdict should know of the run."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
-    return [*stall_remarks(history), *exception_remarks(history), *_missed(history), *_growth(history), *cut_off]
+    return [*stall_remarks(history), *exception_remarks(history), *missed_remarks(history), *_growth(history), *cut_off]
 
 
 def _is_whole(end: Op | None) -> bool:
@@ -253,7 +253,8 @@ def _growth(history: History) -> list[str]:
     ]
 
 
-def _missed(history: History) -> list[str]:
+def missed_remarks(history: History) -> list[str]:
+    """Return a remark for each planned fault that was not injected."""
     return [f"fault {missed.fault} ({missed.kind}) was not injected: {missed.why}" for missed in history.missed]
 
 

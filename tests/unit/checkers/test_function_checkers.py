@@ -194,6 +194,14 @@ def test_a_hold_may_end_with_its_process() -> None:
     )
 
 
+def test_a_grant_may_stem_from_a_cancelled_request() -> None:
+    """Then it expires earlier, but only for the same object."""
+    cancelled = did(0, "acquire", 0, 1, "info")._replace(node="w1", error="cancelled at a.py:1")
+    both = did(1, "acquire", 5, 6)._replace(node="w1"), did(2, "acquire", 11, 12)
+    assert kinds(OneHolder(10), cancelled, *both) == []
+    assert kinds(OneHolder(10), cancelled, gone("w1", 2, 2), *both) == ["double grant"]
+
+
 def test_what_a_worker_that_is_gone_may_have_had_must_expire() -> None:
     """The wait begins after its end and after the last heal."""
     turn = did(0, "acquire", 0, 1), did(0, "release", 2, 3), did(1, "acquire", 4, 5, "info")._replace(node="w2")

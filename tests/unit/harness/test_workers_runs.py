@@ -38,17 +38,18 @@ class Memory:
     """An async lock in memory, with a bug if one is named."""
 
     def __init__(self, bug=""):
-        self.bug, self.owner, self.since_s = bug, None, 0.0
+        self.bug, self.owner, self.since_s, self.confused = bug, None, 0.0, []
 
     def connect(self, worker):
         async def acquire():
             if self.owner and not (self.bug == "ends" and time.monotonic() > self.since_s + 0.3):
-                return False
+                return worker in self.confused
             self.owner, self.since_s = worker, time.monotonic()
             try:
                 await asyncio.sleep(0)
             except asyncio.CancelledError:
                 self.owner = self.owner if self.bug == "leaks" else None
+                self.confused += [worker] * (self.bug == "confused")
                 raise
             return True
 
@@ -87,6 +88,12 @@ def test_a_cancelled_acquire_must_leave_nothing():
     assert {(fault.kind, fault.verified) for fault in summary.faults} == {("cancel", True)}
     with pytest.raises(AnomalyFound, match=r"(?s)stuck.*cancelled\s+at\s+test_workers_runs.py"):
         Workers(Memory("leaks").connect, count=3, faults="cancel", time_limit=1, patience=1, seed=1).check_lock()
+
+
+def test_an_object_stays_in_use_after_a_cancel():
+    """This one takes every answer for a yes from then on."""
+    with pytest.raises(AnomalyFound, match="double grant"):
+        Workers(Memory("confused").connect, count=3, faults="cancel", interval=0.3, time_limit=1.5, seed=1).check_lock()
 
 
 def test_processes_judge_a_record_lock_rightly(tmp_path):
