@@ -44,8 +44,8 @@ class LossParams(ConnectionParams, frozen=True):
 
 
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
-    """Choose the fields of LossParams. Half of the losses hit the first message, as short connections have no other."""
-    return (*pick(random, nodes), random.choice((0, random.randint(1, 8))), random.random() < 0.5)
+    """Choose the fields of LossParams. A third of the losses hit the first message: short connections have no other."""
+    return (*pick(random, nodes), max(0, random.randint(-3, 8)), random.random() < 0.5)
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:

@@ -35,6 +35,9 @@ GROUPS: Final[Mapping[str, Sequence[str]]] = {
 FIRST_POINTS: Final = (("take", 2), ("take", 3), ("give", 2))
 """Where the first faults of a family hit a worker, since a run has few faults. Pauses take them in a random order."""
 
+OF_MESSAGES: Final = ("lose-request", "lose-answer", "cut")
+"""These hit the holder or all workers. Few messages matter, and each connection is another chance to hit one."""
+
 
 def worker_faults(in_processes: bool, is_async: bool) -> dict[str, str]:
     """Return the families that hit workers, each with the reason why a run cannot have it, or with ""."""
@@ -108,6 +111,8 @@ def _aimed(
         return dict(zip(("call", "request"), points[earlier], strict=True))
     if "target" in step.params and (not earlier or random.random() < 0.5):
         return step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(seats)}
+    if step.kind in OF_MESSAGES:
+        return step.params | {"target": "all", "nodes": [*seats], "otherwise": ""}
     return step.params
 
 

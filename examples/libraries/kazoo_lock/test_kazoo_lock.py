@@ -7,12 +7,10 @@ from kazoo.client import KazooClient
 
 from kingslayer import Server, Workers
 
-SESSION_S = 4
-
 
 class Lock:
-    def __init__(self, worker, address, reuses):
-        self.client, self.reuses = KazooClient(address, timeout=SESSION_S), reuses
+    def __init__(self, worker, address, reuses=False, session_s=10):
+        self.client, self.reuses = KazooClient(address, timeout=session_s), reuses
         self.client.start()
         self.lock = self.client.Lock("/lock")
 
@@ -32,11 +30,11 @@ class Lock:
 def test_one_object_for_all_attempts(zookeeper_server):
     """A Lock that is used again finds the node that it has left behind."""
     server = Server(zookeeper_server.address, command=zookeeper_server.command)
-    lock = partial(Lock, reuses=True)
-    Workers(lock, server=server, faults="all", timeout=SESSION_S / 2, checks_owner=True, count=3).check_lock()
+    lock = partial(Lock, reuses=True, session_s=4)
+    Workers(lock, server=server, faults="all", timeout=2, checks_owner=True, count=3).check_lock()
 
 
 @pytest.mark.finds("stuck")
 def test_one_object_for_each_attempt(zookeeper_address):
     """A refused worker whose request to delete its node is lost blocks the lock for as long as its session lives."""
-    Workers(partial(Lock, reuses=False), server=zookeeper_address, faults="lose-request,cut", count=3).check_lock()
+    Workers(Lock, server=zookeeper_address, faults="lose-request", count=5).check_lock()

@@ -29,4 +29,4 @@ def test_on_redis(redis_server):
 @pytest.mark.finds("stuck")
 def test_on_zookeeper(zookeeper_address):
     """The driver uses kazoo's lock, so a refused worker can leave its node behind."""
-    Workers(Lock, server=f"zookeeper://{zookeeper_address}", faults="lose-request,cut", count=3).check_lock()
+    Workers(Lock, server=f"zookeeper://{zookeeper_address}", faults="lose-request", count=5).check_lock()
