@@ -14,7 +14,7 @@ COLUMN: Final = 88
 LEFT: Final = 120
 LABEL_CHARS: Final = 64
 LABEL_WIDTH: Final = 480
-TYPES_SHOWN: Final = 12
+TYPES_SHOWN: Final = 6
 
 
 class Arrow(NamedTuple):

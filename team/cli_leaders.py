@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from kingslayer.click_types import NumberRange
 from kingslayer.team.cli_options import AS_JSON, COMMAND, LEASE, TakesText, finds_team, given, is_agent, with_team
 from kingslayer.terminal import say
 
@@ -23,7 +24,7 @@ _WORDS: Final = "kingslayer.team.words"
     "--load-max",
     default=math.inf,
     metavar="LOAD",
-    type=click.FloatRange(0, min_open=True),
+    type=NumberRange(0, min_open=True),
     help="Make way for another candidate when this machine is busier than this. 1 means that all its cores are busy.",
 )
 @click.option("--respawn", is_flag=True, help="If COMMAND fails, the next leader starts it; up to 20 times in a row.")
@@ -113,7 +114,7 @@ class _WithPatterns(click.Command):
 @LEASE
 @click.option("--try", "only_tries", is_flag=True, help="Do not wait; the same as --wait 0.")
 @click.option(
-    "--wait", "wait_s", default=math.inf, metavar="SECONDS", type=click.FloatRange(0), help="Wait at most so long."
+    "--wait", "wait_s", default=math.inf, metavar="SECONDS", type=NumberRange(0), help="Wait at most so long."
 )
 @click.argument("pattern", metavar="PATTERN...")
 @COMMAND

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
+from kingslayer.click_types import NumberRange
+
 if TYPE_CHECKING:
     from kingslayer.team.team import Team
 
@@ -55,7 +57,7 @@ LEASE = click.option(
     default=15.0,
     show_default=True,
     metavar="SECONDS",
-    type=click.FloatRange(1),
+    type=NumberRange(1),
     help="An agent that is silent for so long counts as dead.",
 )
 COMMAND = click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND...")

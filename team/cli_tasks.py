@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from kingslayer.click_types import NumberRange
 from kingslayer.team.cli_options import (
     AS_JSON,
     CAN,
@@ -23,7 +24,7 @@ from kingslayer.terminal import say
 
 # Each command imports what it needs when it runs: --help must not wait for it.
 
-_SECONDS: Final[dict[str, Any]] = {"metavar": "SECONDS", "type": click.FloatRange(0)}
+_SECONDS: Final[dict[str, Any]] = {"metavar": "SECONDS", "type": NumberRange(0)}
 _FILE: Final = click.Path(dir_okay=False, allow_dash=True, path_type=Path)
 _TASK: Final = click.argument("task")
 _FOR: Final = click.option(
@@ -32,7 +33,7 @@ _FOR: Final = click.option(
     default=3600.0,
     show_default=True,
     metavar="SECONDS",
-    type=click.FloatRange(0, min_open=True),
+    type=NumberRange(0, min_open=True),
     help="Others can have the task after so long.",
 )
 
@@ -80,7 +81,7 @@ def add(text: str | None, file: Path | None, each: bool, **constraints: Any) -> 
     "steal_min",
     default=math.inf,
     metavar="MINUTES",
-    type=click.FloatRange(0),
+    type=NumberRange(0),
     help="If no task is free, take one over from an agent that has worked on it for so long.",
 )
 @COMMAND
@@ -223,7 +224,7 @@ def retry(task: str) -> None:
 
 @click.command()
 @finds_team
-@click.option("--older-than", default=0.0, metavar="DAYS", type=click.FloatRange(0), help="Only those that are so old.")
+@click.option("--older-than", default=0.0, metavar="DAYS", type=NumberRange(0), help="Only those that are so old.")
 @click.option("--failed", is_flag=True, help="Also remove failed tasks.")
 def prune(older_than: float, failed: bool) -> None:
     """Remove completed and cancelled tasks, with their results. Those that unfinished tasks name stay."""

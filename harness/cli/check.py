@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from kingslayer import progress
+from kingslayer.click_types import NumberRange
 from kingslayer.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.model_options import model_options, take_model
@@ -44,7 +45,7 @@ RENAME = click.option(
 @click.option(
     "--time-limit",
     metavar="SECONDS",
-    type=click.FloatRange(0.01),
+    type=NumberRange(0.01),
     help="How long to check each history. After that the verdict is unknown.",
 )
 @click.option(

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from kingslayer.click_types import NumberRange
 from kingslayer.errors import UsageError
 from kingslayer.harness.cli import output
 from kingslayer.terminal import say
@@ -23,7 +24,7 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
     default=10.0,
     show_default=True,
     metavar="N",
-    type=click.FloatRange(0),
+    type=NumberRange(0),
     help="About how long it may take.",
 )
 @click.option(

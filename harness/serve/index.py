@@ -60,8 +60,8 @@ class Index:
             known = {name for (name,) in self._sql("SELECT DISTINCT name FROM runs")}
             for name in known | _folders(self._store):
                 self._compare(name)
-            waiting = "SELECT name, started FROM runs WHERE verdict IN (?, ?, ?) ORDER BY started_s DESC LIMIT ?"
-            self._read(self._sql(waiting, (listing.RUNNING, listing.UNFINISHED, listing.BROKEN, _BATCH)))
+            waiting = "SELECT name, started FROM runs WHERE verdict IN (?, ?, ?, ?) ORDER BY started_s DESC LIMIT ?"
+            self._read(self._sql(waiting, (listing.RUNNING, listing.UNFINISHED, listing.BROKEN, listing.NEWER, _BATCH)))
             return self.read_more()
 
     def read_more(self) -> int:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from kingslayer.errors import HarnessError
+from kingslayer.format_version import UPGRADE
 from kingslayer.harness.run.store import HISTORY, VERDICT, RunFolder
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import families_of
@@ -16,7 +17,9 @@ from kingslayer.reports import text, words
 RUNNING: Final = "running"
 UNFINISHED: Final = "unfinished"
 BROKEN: Final = "broken"
-"""These stand in place of a verdict: the run goes on, it was killed or did not boot, or its files cannot be read."""
+NEWER: Final = "newer"
+"""These stand in place of a verdict: the run goes on, it was killed or did not boot, its files cannot be read, or a
+later release wrote them."""
 
 SILENT_S: Final = 30.0
 """A run without a verdict counts as running for so long after its last write."""
@@ -78,7 +81,8 @@ def read(folder: RunFolder) -> Listed:
             )
         summary = folder.summary()
     except HarnessError as error:
-        return found._replace(anomaly=words.cut(error.message.replace(f"{folder.path}/", ""), 160))
+        why = words.cut(error.message.replace(f"{folder.path}/", ""), 160)
+        return found._replace(verdict=NEWER if error.hint == UPGRADE else BROKEN, anomaly=why)
     if summary is None:
         return found._replace(verdict=RUNNING if is_running(folder) else UNFINISHED)
     first = text.name_of(summary.anomalies[0]) if summary.anomalies else summary.error or ""

@@ -102,6 +102,8 @@ def test_the_index_follows_the_files(tmp_path: Path) -> None:
     assert verdicts() == ["running"]
     folder.write(VERDICT, "{")
     assert verdicts() == ["broken"]
+    folder.write(VERDICT, '{"format": 99}')
+    assert verdicts() == ["newer"]
     folder.write_json(VERDICT, Summary(verdict="valid"))
     assert verdicts() == ["valid"]
     file.unlink()

@@ -102,6 +102,7 @@ ERRORS = [
     (("check", ".", "--model", "cas-register"), 2, "history.jsonl: No such file"),
     (("check", "file", "--model", "cas-register"), 2, "file:1: not a history in a known format"),
     (("check", "empty", "--model", "cas-register"), 2, "empty: no event in it"),
+    (("check", "h.jsonl", "--time-limit", "nan"), 2, "nan is not a number"),
     (("fly",), 2, "No such command 'fly'"),
 ]
 
