@@ -12,6 +12,7 @@ from kingslayer.protocols import Cluster, Fault
 
 SERVER: Final = "server"
 """The name of the server, as a node."""
+KILL_SERVER: Final = "kill-server"
 
 
 class HasServer(Protocol):

@@ -33,13 +33,15 @@ def python_arguments(config: RunConfig) -> list[str]:
     words: list[str] = []
     with suppress(ValueError):
         words = [*dropwhile(re.compile(r"KINGSLAYER_\w+=").match, config.words())]
-    is_test = len(words) == 2 and words[0] == "pytest"
-    file = Path(words[1].partition("::")[0] if words[1:] else "")
-    if str(file).startswith("-") or file.suffix != ".py":
+    name, colons, test = words[1].partition("::") if words[1:] else ("", "", "")
+    if not name.endswith(".py"):
         raise UsageError("this run came from no test or script, so it cannot be repeated", "put it into a file")
-    if not (file.is_file() and Path(os.path.abspath(file)).is_relative_to(Path.cwd())):
-        raise UsageError(f"{file} is not below the current folder", f"shrink it where this works: {config.replay}")
-    return ["-m", "pytest", words[1]] if is_test else words[1:]
+    here = Path.cwd()
+    files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
+    if (file := next((each for each in files if each.is_relative_to(here) and each.is_file()), None)) is None:
+        raise UsageError(f"{name} is not below the current folder", f"shrink it where this works: {config.replay}")
+    path = f"./{file.relative_to(here)}"
+    return ["-m", "pytest", path + colons + test] if words[0] == "pytest" else [path, *words[2:]]
 
 
 class Rerun:

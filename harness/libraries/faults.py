@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kingslayer.config import RunConfig, Schedule, Step
 from kingslayer.errors import Definite, UsageError
-from kingslayer.nemesis.library_server import SERVER_FAMILIES
+from kingslayer.nemesis.library_server import KILL_SERVER, SERVER_FAMILIES
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.nemesis.schedule import file, run_plan
 from kingslayer.nemesis.schedule.language import ALL
@@ -34,6 +34,9 @@ GROUPS: Final[Mapping[str, Sequence[str]]] = {
 
 FIRST_POINTS: Final = (("take", 2), ("take", 3), ("give", 2))
 """Where the first faults of a family hit a worker, since a run has few faults. Pauses take them in a random order."""
+
+RESTART_S: Final = 0.01
+"""Two of three kills of the server last only so long. What a server forgets shows only until it would have expired."""
 
 OF_MESSAGES: Final = ("lose-request", "lose-answer", "cut")
 """These hit the holder or all workers. Few messages matter, and each connection is another chance to hit one."""
@@ -97,6 +100,8 @@ def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str]
     planned = plan([phase], (), seats, random).steps
     for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
         stop_s = max(step.stop_s, min(step.start_s + lasts_s, 0.1 * step.start_s + 0.9 * next_s))
+        if step.kind == KILL_SERVER and seen[step.kind] % 3 < 2:
+            stop_s = step.start_s + RESTART_S
         params = _aimed(step, seen[step.kind], points.get(step.kind, FIRST_POINTS), seats, random)
         steps.append(replace(step, stop_s=round(stop_s, 3), params=params))
         seen[step.kind] += 1

@@ -14,7 +14,7 @@ from kingslayer.harness.libraries.server import Address, Server
 from kingslayer.harness.libraries.server_nodes import ServerNode, container_of, node_of
 from kingslayer.harness.relay.links import RelayLink, Way, linked
 from kingslayer.harness.run.store import NODES
-from kingslayer.nemesis.library_server import SERVER, SERVER_FAMILIES
+from kingslayer.nemesis.library_server import KILL_SERVER, SERVER, SERVER_FAMILIES
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, GROUPS
 from kingslayer.protocols import Node
 
@@ -33,7 +33,7 @@ def server_faults(server: Server | None) -> dict[str, str]:
         try:
             check_kill(container, find.look())
         except UsageError as error:
-            found["kill-server"] = error.message
+            found[KILL_SERVER] = error.message
     return found
 
 

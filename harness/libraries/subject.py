@@ -35,6 +35,7 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
 from kingslayer.history import History
+from kingslayer.nemesis.library_server import KILL_SERVER
 from kingslayer.verdict import Summary
 
 INTERVAL_MIN_S: Final = 1.0
@@ -192,6 +193,7 @@ class Library(Subject):
             now_s=lambda: run.recorder.now_ns() / 1e9,
             next_fault_s=shared.faults.next_s,
             absent=newcomers(seats),
+            kills_s=[step.start_s for step in self.schedule.steps if step.kind == KILL_SERVER],
         )
         return Seated(seats, partial(work.start, self.checked.steps))
 

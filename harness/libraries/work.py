@@ -28,6 +28,9 @@ RUSH_S: Final = 1.5
 """Each cycle ends with a rush of this length."""
 RUSH_ROUND_S: Final = 0.005
 
+KILL_HOLD_S: Final = 2.0
+"""How long a worker waits at most, with what it has, for a killed server to come back and give it to another one."""
+
 POLL_S: Final = 0.1
 """How often an elector is asked what its callbacks have said."""
 
@@ -93,6 +96,7 @@ class Work:
         now_s: returns the time since the start of the run.
         next_fault_s: returns the start of the earliest fault that is not over; infinity if there is none.
         absent: the newcomers that have not started yet.
+        kills_s: when the server will be killed.
     """
 
     board: Board
@@ -101,6 +105,7 @@ class Work:
     now_s: Callable[[], float]
     next_fault_s: Callable[[], float]
     absent: list[str]
+    kills_s: Sequence[float] = ()
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
     _grants: int = 0
@@ -213,6 +218,11 @@ class Work:
 
     def _hold(self, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
+        if (length_s := self._before_kill_s()) is not None:
+            yield length_s
+            yield ending
+            yield ROUND_S
+            return
         if self._is_rush() and ending.f != "die":
             yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
             yield ending
@@ -239,6 +249,15 @@ class Work:
                 yield random.uniform(0, 2 * ROUND_S)
         yield ending
         yield ROUND_S  # or the fastest worker would win every round
+
+    def _before_kill_s(self) -> float | None:
+        """Return the length of a hold that begins just before a kill of the server: the last one outlasts that."""
+        now_s, longest_s = self.now_s(), min(self.promises.longest_hold_s, KILL_HOLD_S)
+        left_s = min((at_s - now_s for at_s in self.kills_s if at_s >= now_s), default=math.inf)
+        if left_s >= longest_s / 4:
+            return ROUND_S if left_s < 1.5 * longest_s else None
+        self.kills_s = [at_s for at_s in self.kills_s if at_s > now_s + 2 * longest_s]  # others need a turn, too
+        return longest_s
 
     def _host(self, longest_s: float, stays: bool) -> Script:
         """Invite a newcomer, and wait until it has had some rounds to ask."""
