@@ -46,8 +46,8 @@ _SURELY_A_HEADER: Final = 3  # names of members in one line
 _SHORT_READ: Final = re.compile(rb'r(?:ead)?"\s*,\s*(?:"[^"]*"|[^,\[\]]+|\[[^\[\]]*\])\s*\]')  # ["r", key]
 _JSON_OBJECT: Final = re.compile(r"\{\s*[\"}]")
 _JSON_ARRAY: Final = re.compile(r"\[\s*\{\s*[\"}]")
-_EDN_MAP: Final = re.compile(r"[\s\[(]*\{")
 _EDN_BLANK: Final = r"(?:[\s,]|;[^\n]*+)*+"  # possessive, or a text that does not match takes exponential time
+_EDN_MAP: Final = re.compile(rf"{_EDN_BLANK}(?:[\[(]{_EDN_BLANK})*+(?:#[\w./-]+\s*)?\{{")
 _EDN: Final = re.compile(rf"{_EDN_BLANK}[\[({{#]")
 _EDN_EVENTS: Final = re.compile(rf"{_EDN_BLANK}(?:[\[(]{_EDN_BLANK})?[{{#\])]")
 

@@ -7,6 +7,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from kingslayer.errors import HistoryError, UsageError
+from kingslayer.formats.detect import load
 from kingslayer.harness.check import check, export
 from tests.unit.kernel.formats.fuzz_readers import FORMATS, SEEDS, hold
 
@@ -71,3 +72,11 @@ def test_transactions_of_jepsen_keep_their_keywords(folder):
     exported = export(folder / "elle.txt", "jepsen-edn", None, "auto", pytest.fail)
     assert done[1] in exported.read_text()
     assert check(exported, "list-append", None, pytest.fail)[0].verdict == "invalid"
+
+
+@pytest.mark.parametrize("before", ["; a comment\n", "#jepsen.history.Op", "; a comment\n[\n"])
+def test_names_of_columns_in_a_value_do_not_make_edn_a_table(folder, before):
+    """Whatever may stand before the first map."""
+    event = '{:process 0, :type :invoke, :f :write, :value ",process,type,f,"}'
+    (folder / "names.edn").write_text(before + event + "]" * before.count("["))
+    assert [event.value for event in load(folder / "names.edn").history.events] == [",process,type,f,"]
