@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import signal
 import zlib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
@@ -24,7 +23,6 @@ from kingslayer.nemesis.measure import (
     every,
     require_running,
     restart_dead,
-    signal_servers,
     until,
     wait_states,
 )
@@ -153,9 +151,8 @@ class AtPoint:
         return {"states": {name: f"{text}, then dead" if name in found else text for name, text in held.items()}}
 
     async def heal(self) -> dict[str, Any]:
-        """Start the dead servers. One whose call failed may have given up without dying, so it is killed first."""
+        """Start the dead servers."""
         await self._disarm()
-        await self._kill([name for name, hit in self.hits.items() if hit.action == "fail"])
         return await restart_dead(self._cluster, self._params.nodes)
 
     def _may_hit(self, site: str) -> bool:
@@ -206,10 +203,6 @@ class AtPoint:
             return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if name not in was_done]
 
         await until(look, "the action at a point did not end", LOGS, looks_max=DONE_LOOKS)
-
-    async def _kill(self, names: list[str]) -> None:
-        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
-        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
 
     def _decided(self) -> dict[str, Any]:
         first = next(iter(self.hits.values()))

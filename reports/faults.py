@@ -11,7 +11,7 @@ from kingslayer.reports import words
 _SKEW: Final = frozenset({"clocks", "offset_ms", "period_s", "rate", "walk_ms"})
 _TOLD: Final = _SKEW | {
     *("evidence", "heal", "moment", "nodes", "note", "order", "otherwise", "shape", "target", "unheard"),
-    *("actions", "back"),
+    *("actions", "back", "logs"),
 }
 """Parameters that have words of their own here, or that only say how the others came about."""
 

@@ -9,7 +9,7 @@ import msgspec
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.effects import Effect
 from kingslayer.history import History
-from kingslayer.op import LOG, Op
+from kingslayer.op import HEAL, INJECT, LOG, Op
 from kingslayer.verdict import Verdict
 
 
@@ -19,6 +19,19 @@ class _Line(msgspec.Struct):
     log: str
     pattern: str
     line: str
+    at: int = 0
+
+
+class _Sizes(msgspec.Struct):
+    """The sizes of logs when a fault began or was healed, by "node/log"."""
+
+    logs: dict[str, int] = {}
+
+
+class _Heal(msgspec.Struct):
+    """The value of an event `heal`."""
+
+    evidence: _Sizes = msgspec.field(default_factory=_Sizes)
 
 
 class LogPatterns:
@@ -28,11 +41,12 @@ class LogPatterns:
 
     Cannot detect: what the server does not log; lines more than a few megabytes before the end of a log.
 
-    Cost: one pass over the events that are not clients'.
+    Cost: one pass over the events that are not clients', and one for each matching line and failed call.
 
     Why it is sound: the checker only repeats what the server wrote, and a system names no pattern that a fault
     explains. A killed server writes nothing about it. Nodes whose files a fault damaged are left out, because a server
-    is right to refuse damaged files.
+    is right to refuse damaged files. A server is also right to stop when its disk fails, even by a panic. So what it
+    logs between a fault that fails a call and its restart is only a remark.
     """
 
     name = "log patterns"
@@ -45,12 +59,31 @@ class LogPatterns:
         """
         lines: dict[tuple[str, str], list[Op]] = defaultdict(list)
         damages = [fault for fault in history.faults if fault.has(Effect.DAMAGES_DATA)]
+        remarks: dict[tuple[str, int], str] = {}
         for op in history.non_client_events:
             node = op.node or ""
             if op.f != LOG or any(damage.may_hit(node) for damage in damages):
                 continue
-            lines[node, history.value(op, _Line).pattern].append(op)
-        return verdict_of(self.name, [_found(node, pattern, found) for (node, pattern), found in lines.items()])
+            line = history.value(op, _Line)
+            if (fault := _failed_call(history, node, line)) is None:
+                lines[node, line.pattern].append(op)
+            else:
+                remarks[node, fault] = f"after the I/O error of fault {fault}, {node} logged: {line.line}"
+        findings = [_found(node, pattern, found) for (node, pattern), found in lines.items()]
+        return verdict_of(self.name, findings, reasons=list(remarks.values()))
+
+
+def _failed_call(history: History, node: str, line: _Line) -> int | None:
+    """Return the number of a fault that may have failed a call of the server that wrote a line."""
+    log = f"{node}/{line.log}"
+    for fault in history.faults:
+        if fault.has(Effect.FAILS_CALLS) and fault.params.get("action") == "fail" and fault.may_hit(node):
+            ends = {op.f: op for op in history.non_client_events if (op.key, op.type) == (fault.fault, "ok")}
+            before = history.value(ends[INJECT], _Sizes).logs if INJECT in ends else {}
+            after = history.value(ends[HEAL], _Heal).evidence.logs if HEAL in ends else {}
+            if before.get(log, 0) <= line.at < after.get(log, line.at + 1):
+                return fault.fault
+    return None
 
 
 def _found(node: str, pattern: str, found: list[Op]) -> Finding:

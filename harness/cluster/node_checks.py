@@ -184,15 +184,16 @@ async def fetch_logs(
     for node in cluster.nodes.values():
         for log in system.logs:
             try:
-                data = await node.read(log, tail_bytes=files.LOG_BYTES)
+                start = max(0, await node.size(log) - files.LOG_BYTES)
+                data = await node.read(log, offset=start)
                 folder.write(f"{files.NODES}/{node.name}/{Path(log).name}", data)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {node.name}: {error}")
                 continue
             if recorder is None:
                 continue
-            for name, line in _matches(data.decode(errors="replace"), patterns):
-                value = {"log": log, "pattern": name, "line": line}
+            for name, line, at in _matches(data, patterns):
+                value = {"log": log, "pattern": name, "line": line, "at": start + at}
                 recorder.record(f"{LOG}:{node.name}", "ok", LOG, node.name, None, value)
 
 
@@ -204,11 +205,13 @@ def _compiled(system: HasLogPatterns) -> dict[str, re.Pattern[str]]:
         raise ContractError(message, "correct log_patterns") from error
 
 
-def _matches(text: str, patterns: dict[str, re.Pattern[str]]) -> Iterator[tuple[str, str]]:
-    """Yield the first LINES_MAX lines that match a pattern, each with the first pattern that it matches."""
-    left = LINES_MAX
-    for line in text.splitlines() if patterns else ():
+def _matches(data: bytes, patterns: dict[str, re.Pattern[str]]) -> Iterator[tuple[str, str, int]]:
+    """Yield the first LINES_MAX lines that match a pattern: the first pattern that it matches, the line, its offset."""
+    left, at = LINES_MAX, 0
+    for raw in data.splitlines(keepends=True) if patterns else ():
+        line = raw.decode(errors="replace").rstrip("\r\n")
         name = next((name for name, pattern in patterns.items() if pattern.search(line)), None)
         if name is not None and left:
             left -= 1
-            yield name, line[:LINE_CHARS_MAX]
+            yield name, line[:LINE_CHARS_MAX], at
+        at += len(raw)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 from collections.abc import Sequence
 from random import Random
 from typing import Any, Final, Literal
@@ -20,7 +21,7 @@ from kingslayer.effects import Effect
 from kingslayer.errors import Definite, OpError
 from kingslayer.nemesis.families.power import Power, PowerParams
 from kingslayer.nemesis.family import Family, log_uniform
-from kingslayer.nemesis.measure import every
+from kingslayer.nemesis.measure import every, signal_servers, wait_states
 from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, Stage
 from kingslayer.nemesis.targets import pick
 from kingslayer.protocols import Cluster, HasAdministration
@@ -78,6 +79,7 @@ class CrashPoint(AtPoint):
 
     async def inject(self) -> dict[str, Any]:
         """See AtPoint. What was asked of the servers is a fault even if no point comes."""
+        logs = await self._log_sizes()
         try:
             decided = await super().inject() | self._notes | {"nth": next(iter(self.hits.values())).nth}
         except Definite as missed:
@@ -89,15 +91,34 @@ class CrashPoint(AtPoint):
         if self._action == "power" and self.hits:
             self._power = Power(self._cluster, PowerParams("one", tuple(self.hits)))
             await self._power.cut()
-        return decided | {"during": self._during} | ({} if self._during == "work" else {"nodes": self._params.nodes})
+        return (
+            decided
+            | logs
+            | {"during": self._during}
+            | ({} if self._during == "work" else {"nodes": self._params.nodes})
+        )
 
     async def verify(self) -> dict[str, Any]:
         return (await self._power.verify() if self._power else {}) | await super().verify()
 
     async def heal(self) -> dict[str, Any]:
+        """Start the dead servers. One whose call failed may have given up without dying, so it is killed first."""
+        await self._disarm()
+        await self._kill([name for name, hit in self.hits.items() if hit.action == "fail"])
         if self._power:
             await self._power.mend()
-        return await super().heal()
+        return await self._log_sizes() | await super().heal()
+
+    async def _kill(self, names: Sequence[str]) -> None:
+        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
+
+    async def _log_sizes(self) -> dict[str, Any]:
+        """Return how long the logs are. What a server logs between a failed call and the heal is no anomaly."""
+        if self._action != "fail":
+            return {}
+        nodes, logs = self._cluster.nodes, self._cluster.system.logs
+        return {"logs": {f"{name}/{log}": await nodes[name].size(log) for name in self._params.nodes for log in logs}}
 
     def _may_hit(self, site: str) -> bool:
         return super()._may_hit(site) and (self._action != "tear" or site.startswith("write "))
@@ -105,7 +126,7 @@ class CrashPoint(AtPoint):
     async def _look(self) -> list[Stage]:
         planned = await super()._look()
         if self._during == "start":
-            await self._kill(list(self._params.nodes))
+            await self._kill(self._params.nodes)
         if self._during != "work" and not self._params.site:
             but = () if self._during == "start" else planned[0].but  # in a start, steady sites do other work
             planned[0] = planned[0]._replace(nth=self._nth, but=but)
@@ -138,7 +159,7 @@ FAMILY = Family(
     params=CrashPointParams,
     choose=choose,
     build=CrashPoint,
-    effects=(Effect.RESTARTS, Effect.COMPACTS),
+    effects=(Effect.RESTARTS, Effect.COMPACTS, Effect.FAILS_CALLS),
     holds=("servers",),
     why_not_in_all=WHY_NOT_IN_ALL,
     uses=("file_points",),

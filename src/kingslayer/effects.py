@@ -14,6 +14,7 @@ class Effect(StrEnum):
         REPLACES_NODE: a node leaves the cluster, and comes back as a new member with an empty disk.
         DAMAGES_DATA: a server's files are changed, so it may refuse to start.
         COMPACTS: old revisions may be dropped, so a watch from the past may be refused.
+        FAILS_CALLS: with the action "fail", a system call returns an error, so a server may stop with a panic.
         KILLS: the servers are down while the fault is active.
         PAUSES: the servers are stopped while the fault is active, and keep their memory.
         CUTS_LINKS: some nodes do not hear others.
@@ -24,6 +25,7 @@ class Effect(StrEnum):
     REPLACES_NODE = "replaces-node"
     DAMAGES_DATA = "damages-data"
     COMPACTS = "compacts"
+    FAILS_CALLS = "fails-calls"
     KILLS = "kills"
     PAUSES = "pauses"
     CUTS_LINKS = "cuts-links"

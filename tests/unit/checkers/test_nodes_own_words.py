@@ -70,6 +70,29 @@ def test_lines_of_logs() -> None:
     assert LogPatterns().check(history(digest("n1", 7, "aa"))).status == "valid"
 
 
+@pytest.mark.parametrize(
+    ("action", "node", "at", "verdict"),
+    [
+        ("fail", "n1", 100, "valid"),
+        ("fail", "n1", 99, "invalid"),
+        ("fail", "n1", 200, "invalid"),
+        ("fail", "n2", 100, "invalid"),
+        ("tear", "n1", 100, "invalid"),
+    ],
+)
+def test_a_server_may_panic_between_a_failed_call_and_its_restart(
+    action: str, node: str, at: int, verdict: str
+) -> None:
+    """Such a line is a remark. One from before or after, of another node, or after another action is an anomaly."""
+    inject, heal = fault("crash-point", 1, 2, ["n1"])
+    value = inject.value | {"action": action, "effects": ["fails-calls"]}
+    inject = inject._replace(value=value, answer=value | {"logs": {"n1/server.log": 100}})
+    heal = heal._replace(answer={"evidence": {"logs": {"n1/server.log": 200}}})
+    panic = line(node, "panic: no disk")
+    found = LogPatterns().check(history([inject, heal], panic._replace(answer=panic.answer | {"at": at})))
+    assert (found.status, bool(found.reasons)) == (verdict, verdict == "valid")
+
+
 def test_lines_of_damaged_nodes_do_not_count() -> None:
     """Lines of a node whose files a fault damaged do not count. Those of other nodes do."""
     panics = (line("n1", "panic: a"), line("n2", "panic: b"))

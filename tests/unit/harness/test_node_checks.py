@@ -150,7 +150,8 @@ def test_log_lines_that_match_a_pattern_are_recorded(tmp_path: Path) -> None:
     system = Scripted([(7, "aa"), (7, "aa")])
     events = recorded(system, tmp_path, ["all is well", "panic: why", "no panic: here"])
     found = [(op.process, op.node, op.value) for op in events if op.f == "log"]
-    assert found == [("log:n2", "n2", {"log": "server.log", "pattern": "panic", "line": "panic: why"})]
+    at = (tmp_path / "nodes" / "n2" / "server.log").read_bytes().index(b"panic: why")
+    assert found == [("log:n2", "n2", {"log": "server.log", "pattern": "panic", "line": "panic: why", "at": at})]
     assert (tmp_path / "nodes" / "n1" / "server.log").read_text()
 
 
