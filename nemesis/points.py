@@ -12,11 +12,13 @@ import asyncio
 import re
 import zlib
 from collections.abc import Callable, Iterable, Mapping
+from random import Random
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from kingslayer.errors import Definite
+from kingslayer.nemesis.family import log_uniform
 from kingslayer.nemesis.measure import (
     LOGS,
     PAUSE_S,
@@ -36,6 +38,7 @@ INTERVAL_S: Final = 3.0
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """Sites that are visited in this time are in steady use."""
+RARE_VISITS_MAX: Final = 100
 OTHERS_S: Final = 0.25
 """When one node is hit, the others have so long to reach their point."""
 DONE_LOOKS: Final = 750
@@ -53,7 +56,7 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
         within_s: how long the fault waits for its point. By default from the start of its step to the stop.
     """
 
-    hold_ms: float = 50.0
+    hold_ms: float = 20.0
     site: str = ""
     pattern: str = ""
     within_s: float = 3.0
@@ -70,6 +73,11 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
     def watched(self) -> str:
         """Return the pattern of the sites that the nodes are to watch."""
         return self.pattern
+
+
+def choose_hold_ms(random: Random, action: str) -> float:
+    """Choose a hold. Before a crash it is long enough for an answer, and too short for most periodic flushes."""
+    return log_uniform(random, 30, 1500, 2) if action == "delay" else log_uniform(random, 5, 60, 2)
 
 
 class Stage(NamedTuple):
@@ -99,11 +107,14 @@ def stages(sites: Mapping[str, Site], nth: int, salt: str) -> list[Stage]:
         nth: which visit to a steady site is held. At a rare site it is the first.
         salt: decides between sites that are equally rare.
     """
-    steady = [name for name, site in sites.items() if site.recent]
-    steady.sort(key=lambda name: (sites[name].hits, sites[name].visits, zlib.crc32(f"{name}{salt}".encode())))
-    least = sites[steady[0]].hits if steady else 0
-    rare = Stage(0.4, but=tuple(name for name, site in sites.items() if site.recent or site.hits > least))
-    chosen = [Stage(0.8, min(nth, sites[name].recent), name) for name in steady[:1]]
+    frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
+    steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent  # it may still be starting
+    order = sorted(steady, key=lambda name: (sites[name].hits, sites[name].visits, zlib.crc32((name + salt).encode())))
+    least = sites[order[0]].hits if order else 0
+    rare = Stage(
+        0.4, but=tuple(name for name in sites if name in steady or name in frequent or sites[name].hits > least)
+    )
+    chosen = [Stage(0.8, min(nth, steady[name]), name) for name in order[:1]]
     return [rare, *chosen, Stage(1.0)]
 
 

@@ -22,14 +22,14 @@ from kingslayer.errors import Definite, OpError
 from kingslayer.nemesis.families.power import Power, PowerParams
 from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.measure import every, signal_servers, wait_states
-from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, Stage
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, Stage, choose_hold_ms
 from kingslayer.nemesis.targets import pick
 from kingslayer.protocols import Cluster, HasAdministration
 
 Action = Literal["kill", "power", "tear", "fail", "delay"]
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "power", "tear", "fail", "delay")
-DURING: Final[dict[During, int]] = {"work": 10, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
+DURING: Final[dict[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
 """With their weights in a plan."""
 
 
@@ -56,7 +56,7 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
 def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
     """Choose the servers, the action and the call."""
     target, action = pick(random, nodes), random.choice(ACTIONS)
-    hold_ms = log_uniform(random, 30, 1500 if action == "delay" else 200, 2)
+    hold_ms = choose_hold_ms(random, action)
     (during,) = random.choices(list(DURING), list(DURING.values()))
     return CrashPointParams(
         *target, action=action, hold_ms=hold_ms, nth=int(log_uniform(random, 1, 12, 2)), during=during
@@ -91,12 +91,8 @@ class CrashPoint(AtPoint):
         if self._action == "power" and self.hits:
             self._power = Power(self._cluster, PowerParams("one", tuple(self.hits)))
             await self._power.cut()
-        return (
-            decided
-            | logs
-            | {"during": self._during}
-            | ({} if self._during == "work" else {"nodes": self._params.nodes})
-        )
+        asked = {} if self._during == "work" else {"nodes": self._params.nodes}
+        return decided | logs | asked | {"during": self._during}
 
     async def verify(self) -> dict[str, Any]:
         return (await self._power.verify() if self._power else {}) | await super().verify()

@@ -8,14 +8,16 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from random import Random
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
-from kingslayer.nemesis.family import Family, log_uniform
-from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, choose_hold_ms
 from kingslayer.nemesis.targets import pick
 from kingslayer.protocols import Cluster
+
+Action = Literal["kill", "delay"]
 
 
 class FunctionPointParams(PointParams, frozen=True, kw_only=True):
@@ -25,7 +27,7 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
         action: what happens after the hold.
     """
 
-    action: Literal["kill", "delay"]
+    action: Action
 
     def watched(self) -> str:
         return f"^{re.escape(self.site)}$" if self.site else self.pattern
@@ -33,9 +35,8 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
 
 def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
     """Choose the servers and the action."""
-    target, kills = pick(random, nodes), random.random() < 0.5
-    hold_ms = log_uniform(random, 30, 200 if kills else 1500, 2)
-    return FunctionPointParams(*target, action="kill" if kills else "delay", hold_ms=hold_ms)
+    target, action = pick(random, nodes), random.choice(get_args(Action))
+    return FunctionPointParams(*target, action=action, hold_ms=choose_hold_ms(random, action))
 
 
 def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:

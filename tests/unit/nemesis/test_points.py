@@ -48,6 +48,8 @@ def test_rare_sites_come_first_and_steady_ones_in_turn():
     rare, steady, last = stages(sites, 8, "")
     assert sites.keys() - set(rare.but) == {"rare"}
     assert (steady.site, steady.nth, last) == ("seldom", 3, Stage(1.0))
+    rare, steady, _ = stages({"rare": Site(2, 0, 0), "often, but not now": Site(900, 0, 0)}, 8, "")
+    assert (rare.but, steady.site, steady.nth) == (("often, but not now",), "often, but not now", 8)
 
 
 def test_disks_are_used_where_the_backend_has_them():
