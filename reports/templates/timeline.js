@@ -56,7 +56,7 @@ class Timeline extends Plot {
     for (const button of $$("[data-key]")) button.addEventListener("click", () => view.press(button.dataset.key));
   }
 
-  #who(process, node) { return this.view.scene.of_workers ? `worker ${node}` : `process ${process} ${node}`; }
+  #title(process, node) { return this.view.scene.of_workers ? `worker ${node}` : `process ${process} ${node}`; }
 
   load(buffer) {
     this.table = readTable(buffer);
@@ -83,7 +83,7 @@ class Timeline extends Plot {
     const stride = Math.ceil(12 / this.lanePx), at = clamp(view.at, view.from, view.to);
     for (let lane = 0; lane < this.lanes.length; lane += stride) {
       const { name, node } = this.lanes[lane].findLast((life) => life.from <= at) ?? this.lanes[lane][0];
-      this.text("muted", this.#who(name, node), LEFT_PX - 4, (lane + 0.5) * this.lanePx, LEFT_PX - 4, "right");
+      this.text("muted", this.#title(name, node), LEFT_PX - 4, (lane + 0.5) * this.lanePx, LEFT_PX - 4, "right");
     }
     this.#list();
     this.#ask();
@@ -154,7 +154,7 @@ class Timeline extends Plot {
 
   #who(row) {
     const { processes, process, keys, key } = this.table;
-    return `${this.#who(...processes[process[row]])}${keys.length > 1 ? `, key ${keys[key[row]]}` : ""}: `;
+    return `${this.#title(...processes[process[row]])}${keys.length > 1 ? `, key ${keys[key[row]]}` : ""}: `;
   }
 
   #label(row) {
