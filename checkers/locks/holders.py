@@ -213,7 +213,7 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
         summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
         evidence += [cause.grant, cause.late]
     elif newcomer := _newcomer(history, first.grant.end_ns, second.grant.end_ns):
-        summary += f". Meanwhile {name_of(newcomer)} had started: does making an object free what others have?"
+        summary += f". Meanwhile {name_of(newcomer)} had started, and made its object"
     return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=why)
 
 

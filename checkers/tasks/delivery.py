@@ -49,7 +49,7 @@ class Delivery:
         gone_ns = [life.gone_ns for claim in unknown if self.expires and (life := lives.of(claim))]
         needed = sorted(2 if each.invocation.f == "submit" else 1 for each in missing)  # claims that lose each task
         if sum(needed[: max(0, len(needed) - (len(unknown) - len(gone_ns)))]) <= len(gone_ns):
-            reason = f"{len(missing)} tasks are missing, but claims of unknown outcome may have taken them"
+            reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         empty = _last_refusals(history, max(gone_ns, default=0))
         if not _asked_for(self.wait_s, empty):

@@ -26,7 +26,7 @@ ROUND_S: Final = 0.04
 CYCLE_S: Final = 5.0
 RUSH_S: Final = 1.5
 """Each cycle ends with a rush of this length."""
-RUSH_ROUND_S: Final = 0.005
+RUSH_ROUND_S: Final = 0.01
 
 KILL_HOLD_S: Final = 2.0
 """How long a worker waits at most, with what it has, for a killed server to come back and give it to another one."""
