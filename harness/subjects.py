@@ -13,6 +13,7 @@ SUBJECTS: Final = {
     "cluster": "kingslayer.harness.cluster.criteria",
     "maelstrom": "kingslayer.harness.maelstrom.criteria",
     "library": "kingslayer.harness.libraries.criteria",
+    "jobs": "kingslayer.harness.jobs.criteria",
 }
 """The module with the function `criteria`, by kind of subject. A check loads only the one that it needs."""
 

@@ -62,6 +62,18 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """What an operation did that succeeded. The first phrase whose fields have values is taken."""
 
+_SUBMITTED: Final = {
+    "ok": "submitted the job {}",
+    "fail": "tried to submit the job {}, and was refused",
+    "info": "submitted the job {} once, and did not learn the outcome",
+}
+_OF_JOBS: Final = {
+    "submit": _SUBMITTED,
+    "probe": _SUBMITTED,
+    "run": {"ok": "finished the job {}", "fail": "was stopped in the middle of the job {}", "info": "began the job {}"},
+}
+"""The same for the operations of a job queue, by their outcome."""
+
 _SAME: Final = {
     "get": "read", "push": "enqueue", "pop": "dequeue", "try_acquire": "acquire", "extend": "renew",
     "keep_alive": "renew", "steal": "claim", "offer": "claim", "health": "members",
@@ -76,6 +88,8 @@ _LISTED_MAX: Final = 8
 def did(invoke: Op, complete: Op | None, show: Show) -> str:
     """Return what a process did, without a subject: "wrote 4", "got the lock for 2 s"."""
     asked = words.asked_text(invoke, show)
+    if invoke.f in _OF_JOBS and invoke.key is not None and invoke.key == invoke.value:
+        return _OF_JOBS[invoke.f][complete.type if complete else "info"].format(words.key_text(invoke.key))
     if complete is None or complete.type == "info":
         return f"asked for “{asked}” and did not learn the outcome, so it may have happened"
     if complete.type == "fail":

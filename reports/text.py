@@ -88,7 +88,7 @@ def headline(summary: Summary) -> str:
 def sentence(summary: Summary, history: History) -> str:
     """Return in a few sentences what was checked and what the verdict means."""
     keys = history.columns.keys
-    where = "" if [*keys] == [None] else f" on {words.amount(len(keys), 'key')}"
+    where = "" if [*keys] == [None] else f" on {words.amount(len(keys), vocabulary(history).key)}"
     size = f"The history has {words.amount(summary.ops.invoke, 'operation')}{where}."
     subject = vocabulary(history).subject
     meaning = {

@@ -1,11 +1,11 @@
-"""The words for what was tested: a system on nodes, or a library with its workers."""
+"""The words for what was tested: a system on nodes, or a library or a job queue with its workers."""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
 from kingslayer.history import History
-from kingslayer.op import RUN, WORKERS
+from kingslayer.op import JOBS, RUN, WORKERS
 
 
 class Vocabulary(NamedTuple):
@@ -15,17 +15,21 @@ class Vocabulary(NamedTuple):
         subject: what makes the promises.
         place: what the `node` of an event names.
         of_workers: whether a place is the caller itself, so that the numbers of processes tell a reader nothing.
+        key: what the `key` of an event names.
     """
 
     subject: str
     place: str
     of_workers: bool
+    key: str = "key"
 
 
 OF_SYSTEM: Final = Vocabulary("system", "node", of_workers=False)
 OF_LIBRARY: Final = Vocabulary("library", "worker", of_workers=True)
+OF_JOBS: Final = Vocabulary("job queue", "worker", of_workers=True, key="job")
 
 
 def vocabulary(history: History) -> Vocabulary:
     """Return the words for a history."""
-    return OF_LIBRARY if any((op.process, op.f) == (RUN, WORKERS) for op in history.non_client_events) else OF_SYSTEM
+    told = next((op for op in history.non_client_events if (op.process, op.f) == (RUN, WORKERS)), None)
+    return OF_SYSTEM if told is None else OF_JOBS if told.value == JOBS else OF_LIBRARY

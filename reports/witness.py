@@ -11,7 +11,7 @@ from msgspec import UNSET, structs
 
 from kingslayer.history import FaultWindow, History
 from kingslayer.long_values import Excerpts
-from kingslayer.op import INITIAL, NEMESIS, Op
+from kingslayer.op import CLIENT, INITIAL, NEMESIS, Op
 from kingslayer.reports import phrases, words
 from kingslayer.reports.vocabulary import vocabulary
 
@@ -139,6 +139,7 @@ def _span(
         of_workers: whether its node names a worker, who is then its process.
     """
     worker = f"worker {words.cut(invoke.node)}" if of_workers and invoke.node else ""
+    worker = "the client" if worker and invoke.node == CLIENT else worker
     initial, last = invoke.process == INITIAL, complete or invoke
 
     def show(value: Any) -> str:

@@ -150,7 +150,8 @@ def outcome_text(invoke: Op, complete: Op | None, show: Show = value_text) -> st
 
 
 def _saw(complete: Op, show: Show) -> str:
-    return "" if complete.observed is msgspec.UNSET else f", saw {show(complete.observed)}"
+    is_sign_of_life = complete.f == "run" and isinstance(complete.observed, dict) and "alive_ns" in complete.observed
+    return "" if complete.observed is msgspec.UNSET or is_sign_of_life else f", saw {show(complete.observed)}"
 
 
 def _answered(invoke: Op, complete: Op, show: Show) -> str:

@@ -52,7 +52,7 @@ class Delivery:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         empty = _last_refusals(history, max(gone_ns, default=0))
-        if not _asked_for(self.wait_s, empty):
+        if not asked_for(self.wait_s, empty):
             return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
         task, cause = missing[0].invocation.key, missing[0]
         at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
@@ -114,7 +114,7 @@ class Succession:
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
         cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
         since = f"; {_told(cause)}" if cause else ""
-        if not ((is_given_back or self.expires) and _asked_for(self.wait_s, refusals)):
+        if not ((is_given_back or self.expires) and asked_for(self.wait_s, refusals)):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason,))
         why = "was given back" if is_given_back and not (cause and self.expires) else "should have expired"
@@ -143,7 +143,7 @@ def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
     ]  # an error is no refusal
 
 
-def _asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
+def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
     """Return whether workers asked for so long. A gap counts for a tenth of it at most."""
     return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
 

@@ -2,40 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-import math
-import os
-import secrets
-import sys
-import threading
-import warnings
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, cast
+from typing import cast
 
-from kingslayer.config import OPTIONS, RunConfig, families
-from kingslayer.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
+from kingslayer.config import RunConfig, families
+from kingslayer.errors import UsageError
+from kingslayer.harness.libraries import checks
 from kingslayer.harness.libraries.instance import Connect, Recipe, Refusal
 from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.server import Server
-from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library, current_test
+from kingslayer.harness.libraries.subject import CLAIMS, LEADER, LOCK, Kind, Library
 from kingslayer.harness.libraries.variation import varied
-from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
-from kingslayer.harness.run.observer import Quiet, Result
-from kingslayer.harness.run.runner import Run, write_report
-from kingslayer.harness.signals.interrupt import Interrupted
-from kingslayer.harness.signals.watchdog import BLOCKED_S
-from kingslayer.printable import visible
-from kingslayer.quoting import command_line
-from kingslayer.reports.text import explain, name_of
-from kingslayer.terminal import columns
 from kingslayer.verdict import Summary
-
-SEED: Final = "KINGSLAYER_SEED"
-"""The variable of the environment with which the replay line gives the seed."""
 
 
 @dataclass(frozen=True)
@@ -128,30 +109,25 @@ class Workers:
 
     def _check(self, kind: Kind) -> Summary:
         __tracebackhide__ = True
-        try:
-            self._require_usable()
-            config, store = varied(self._config(kind), self.store)
-            promises = Promises(
-                self.timeout and float(self.timeout),
-                bool(self.checks_owner),
-                config.time_limit_s,
-                float(self.patience),
-                None if self.deadline is None else float(self.deadline),
-            )
-            recipe = Recipe(self.connect, self._refusals)
-            server = None if self.server is None else Server.of(self.server)
-            subject = Library(recipe, kind, config, promises, self.processes, server)
-            return _required_valid(Run(subject, Path(store), Quiet(), has_report=False).complete(BLOCKED_S))
-        except Interrupted:
-            raise KeyboardInterrupt from None
-        except HarnessError as error:
-            raise error.with_traceback(None) from None  # our frames would hide the message
+        return checks.complete(lambda: self._subject(kind), depth=2)
+
+    def _subject(self, kind: Kind) -> tuple[Library, Path]:
+        self._require_usable()
+        config, store = varied(self._config(kind), self.store)
+        promises = Promises(
+            self.timeout and float(self.timeout),
+            bool(self.checks_owner),
+            config.time_limit_s,
+            float(self.patience),
+            None if self.deadline is None else float(self.deadline),
+        )
+        server = None if self.server is None else Server.of(self.server)
+        return Library(Recipe(self.connect, self._refusals), kind, config, promises, self.processes, server), Path(
+            store
+        )
 
     def _config(self, kind: Kind) -> RunConfig:
-        seed = self.seed
-        if seed is None:
-            seed = OPTIONS["seed"].read(os.environ.get(SEED) or secrets.randbelow(10**6), SEED)
-        test = current_test()
+        seed, replay = checks.seed_and_replay(self.seed)
         return RunConfig(
             system=self._name,
             nodes=self.count,
@@ -164,7 +140,7 @@ class Workers:
             rate=0,
             op_timeout_s=float(self.patience),
             seed=seed,
-            replay=f"{SEED}={seed} {command_line(['pytest', test] if test else sys.orig_argv)}",
+            replay=replay,
         )
 
     def _require_usable(self) -> None:
@@ -173,41 +149,10 @@ class Workers:
         for name in ("time_limit", "patience", "timeout", "interval", "deadline"):
             if ((value := getattr(self, name)) is None and name != "patience") or (name, value) == ("deadline", 0):
                 continue
-            if not isinstance(value, int | float) or not 0 < value < math.inf:
-                raise UsageError(f"{name}={value!r} is not possible: give a number of seconds above 0")
+            checks.require_seconds(name, value)
         if not isinstance(self.processes, bool):
             raise UsageError(f"processes={self.processes!r} is not possible: give True, and their number as count")
-        if not isinstance(self.faults, Sequence) or not all(isinstance(name, str) for name in self.faults):
-            raise UsageError(f'faults={self.faults!r} is not possible: give names such as "pause,kill", or "all"')
         for each in self._refusals:
             if not (issubclass(each, Exception) if isinstance(each, type) else isinstance(each, str) and each):
                 raise UsageError(f"{each!r} is no refusal: give classes of exceptions, or parts of their messages")
-        if not isinstance(self.count, int) or self.count < 2:
-            raise UsageError(f"count={self.count!r} is not possible: a race needs at least 2 workers")
-        if threading.current_thread() is not threading.main_thread():
-            raise UsageError("Workers handles signals: call it from the main thread")
-        with suppress(RuntimeError):
-            asyncio.get_running_loop()
-            raise UsageError("Workers runs its own event loop: call it from a plain function, not from an async one")
-
-
-def _required_valid(result: Result) -> Summary:
-    """Return the summary of a valid run, and raise for any other. A run with something to tell gets a report."""
-    __tracebackhide__ = True
-    summary, history = result.summary, result.history
-    if summary.interrupted:
-        raise KeyboardInterrupt
-    usual = [*stall_remarks(history), *(exception_remarks(history) if history.faults else ())]
-    kinds = {fault.kind for fault in history.faults}
-    usual += missed_remarks(history) if kinds >= {missed.kind for missed in history.missed} else ()
-    doubts = [reason for reason in summary.reasons if reason not in usual]
-    if summary.verdict == "valid" and not doubts:
-        return summary
-    report = f"report: {write_report(result.folder, history, summary)}"
-    if summary.verdict == "valid":
-        warnings.warn(visible(f"the run is valid, but {'; '.join(doubts)}; {report}"), stacklevel=4)
-        return summary
-    lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
-    lines += explain(summary, history, columns() - len("E       "), most=1)
-    lines += ["", report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]
-    raise (AnomalyFound if summary.anomalies else Inconclusive)(visible("\n".join(lines)))
+        checks.require_usable("Workers", self.count, self.faults)

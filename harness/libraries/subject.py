@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -19,6 +18,7 @@ from kingslayer.config import RunConfig, RunRecord
 from kingslayer.errors import ContractError, OpError, UsageError, describe
 from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
+from kingslayer.harness.libraries.checks import current_test
 from kingslayer.harness.libraries.client import FunctionClient, Shared
 from kingslayer.harness.libraries.crew import Crew, Seat
 from kingslayer.harness.libraries.criteria import criteria
@@ -55,11 +55,6 @@ CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("f
 LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
 LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
 ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
-
-
-def current_test() -> str:
-    """Return the id of the test that pytest runs now; empty outside of a test."""
-    return os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
 
 
 @dataclass

@@ -1,7 +1,7 @@
 """The one run: start a subject, drive clients and faults, heal, read the final state, judge and store.
 
-A cluster, Maelstrom's programs and a library's workers are subjects. A subject starts, gives clients and faults, and
-ends. Everything else is the run's.
+A cluster, Maelstrom's programs, a library's workers and a job queue are subjects. A subject starts, gives clients and
+faults, and ends. Everything else is the run's.
 """
 
 from __future__ import annotations
@@ -228,7 +228,7 @@ class Run:
     async def _drive(self, started: Started) -> None:
         subject, config, faults = self.subject, self.subject.config, started.faults
         if subject.has_workers:
-            self.recorder.record(RUN, "info", WORKERS, None, None, None)
+            self.recorder.record(RUN, "info", WORKERS, None, None, subject.kind)
         jobs = await subject.prepare(self)
         workers = workers_needed(subject.schedule)
         drive = Drive(

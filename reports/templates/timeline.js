@@ -56,7 +56,7 @@ class Timeline extends Plot {
     for (const button of $$("[data-key]")) button.addEventListener("click", () => view.press(button.dataset.key));
   }
 
-  #title(process, node) { return this.view.scene.of_workers ? `worker ${node}` : `process ${process} ${node}`; }
+  #title(process, node) { return this.view.scene.of_workers ? (node === "client" ? node : `worker ${node}`) : `process ${process} ${node}`; }
 
   load(buffer) {
     this.table = readTable(buffer);

@@ -57,6 +57,7 @@ from kingslayer.harness.check import check as check
 from kingslayer.harness.cluster.session import run as run
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.harness.containers.api import Containers as Containers
+from kingslayer.harness.jobs.run import JobQueue as JobQueue
 from kingslayer.harness.libraries.run import Workers as Workers
 from kingslayer.harness.libraries.server import Server as Server
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
@@ -66,6 +67,8 @@ from kingslayer.harness.run.observer import Progress as Progress
 from kingslayer.harness.run.observer import Result as Result
 from kingslayer.history import History as History
 from kingslayer.history import HistoryWarning as HistoryWarning
+from kingslayer.job import run_job as run_job
+from kingslayer.job import run_job_async as run_job_async
 from kingslayer.nodes import Node as Node
 from kingslayer.nodes import Root as Root
 from kingslayer.op import Call as Call

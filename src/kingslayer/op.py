@@ -53,6 +53,12 @@ READY = "ready"
 ENDED = "ended"
 """`f` of the events about a server that ended although the harness did not end it. Their process is `ended:<node>`."""
 
+JOBS = "jobs"
+"""The value of the event `workers` in the run of a job queue."""
+
+CLIENT = "client"
+"""In the run of a job queue, the node that submits the jobs. All other nodes are workers."""
+
 GONE = "gone"
 """`f` of the events about a library's worker that can do nothing any more: it was closed, or its process has ended. The
 value says when it was made, `born_ns`, and until when it certainly lived, `alive_ns`. Their process is

@@ -16,6 +16,8 @@ import msgspec
 from kingslayer import workloads
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
+from kingslayer.checkers.jobs.losses import AtLeastOnce
+from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
 from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history import History
@@ -36,7 +38,9 @@ MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"
 def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
     lines = Path(__file__).with_suffix(".jsonl").read_bytes()
     for kind, workload, events in msgspec.json.Decoder(tuple[str, str, list[Op]]).decode_lines(lines):
-        if workload in WORKLOADS:
+        if workload == "jobs":
+            checkers = [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()]
+        elif workload in WORKLOADS:
             checkers = checkers_for(Options.parse({"bin": "", "workload": workload, "availability": "total"}))
         else:
             checkers = workloads.find(workload)({}).checkers() if workload else of_every_run()

@@ -1,0 +1,103 @@
+"""The checker of lost jobs: each job runs to its end at least once."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.jobs.repeats import judged
+from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
+from kingslayer.checkers.tasks.delivery import asked_for
+from kingslayer.checkers.words import seconds
+from kingslayer.history import NEVER_COMPLETES, History, Operation
+from kingslayer.op import ENDED
+from kingslayer.verdict import Verdict
+
+Runs = Mapping[str, Sequence[JobRun]]
+
+
+@dataclass(frozen=True, slots=True)
+class AtLeastOnce:
+    """Each job whose submission was acknowledged runs to its end.
+
+    Detects: "lost job": the job has not ended, and does not begin although the workers have nothing else to do than
+    probes, for `wait_s`.
+
+    Cannot detect: the loss of a job whose submission has an unknown outcome, or of a probe. A job that a worker keeps
+    while that worker runs no job at all: the worker may hang or still be starting, so the verdict is unknown.
+
+    Cost: O(n).
+
+    Why it is sound: a job returns only after its run was recorded as ok, so a job without such a run has not ended. The
+    wait begins when all faults are healed, each worker has begun a job since then and since its own last end, and no
+    other job makes progress. So the job waits neither in a backlog nor for a worker's start. Only probes that were
+    submitted during the wait and ran to their end use it up, each by a tenth at most, so a stall does not.
+
+    Args:
+        wait_s: how long the queue may take to hand out a job again.
+        workers: their names.
+    """
+
+    wait_s: float
+    workers: Sequence[str]
+    name = "at least once"
+
+    def check(self, history: History) -> Verdict:
+        """Report each lost job. The verdict is unknown if a job is missing, but the workers were not idle for long."""
+        runs, jobs = runs_of(history), [*history.operations([SUBMIT])]
+        acknowledged = [each for each in jobs if each.answer]
+        missing = [each for each in acknowledged if _end(runs.get(each.invocation.key, ())) is None]
+        if not missing:
+            cut = sum(run.operation.outcome == "fail" for each in runs.values() for run in each)
+            proved = f"Each of {len(acknowledged):,} jobs ran to its end; {cut:,} runs were cut short."
+            return judged(self.name, (), {job: runs[job] for job in (e.invocation.key for e in acknowledged)}, proved)
+        ready = _ready_ns(history, runs, self.workers)
+        idle_ns = max(*ready.values(), *(_busy_ns(each, runs.get(each.invocation.key, ())) for each in jobs))
+        late = (each for each in history.operations([PROBE]) if each.begin_ns > idle_ns)
+        probes = sorted(filter(None, (_end(runs.get(e.invocation.key, ())) for e in late)), key=lambda e: e.begin_ns)
+        if asked_for(self.wait_s, probes):
+            return judged(self.name, [_lost(each, runs, probes) for each in missing], runs, "")
+        why = f"the run ended before the workers had been idle for {self.wait_s:g} s"
+        if silent := [worker for worker, time_ns in ready.items() if time_ns == NEVER_COMPLETES]:
+            why = f"{', '.join(silent)} began no job after the last fault, and may hang or still be starting"
+        reason = f"{len(missing):,} of {len(acknowledged):,} jobs did not run to their end, but {why}"
+        return Verdict(status="unknown", reasons=(reason,))
+
+
+def _end(runs: Sequence[JobRun]) -> Operation | None:
+    """Return the first run in which a job reached its end."""
+    return next((run.operation for run in runs if run.operation.answer), None)
+
+
+def _busy_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
+    """Return until when a job made progress. A queue that repeats a job for ever must not prolong the wait."""
+    if end := _end(runs):
+        return end.end_ns
+    return max([submission.events[-1].time, *(run.operation.end_ns for run in runs)])
+
+
+def _ready_ns(history: History, runs: Runs, workers: Sequence[str]) -> dict[str, int]:
+    """Return when each worker began its first job after all faults and its own last end; NEVER_COMPLETES for never."""
+    healed_ns = max((NEVER_COMPLETES if each.end_ns is None else each.end_ns for each in history.faults), default=0)
+    since = dict.fromkeys(workers, healed_ns)
+    since |= {op.node: max(op.time, healed_ns) for op in history.non_client_events if op.f == ENDED and op.node}
+    ready = dict.fromkeys(workers, NEVER_COMPLETES)
+    for run in (run for each in runs.values() for run in each):
+        if run.worker in ready and run.operation.begin_ns >= since[run.worker]:
+            ready[run.worker] = min(ready[run.worker], run.operation.begin_ns)
+    return ready
+
+
+def _lost(submission: Operation, runs: Runs, probes: Sequence[Operation]) -> Finding:
+    job = submission.invocation.key
+    cut = [run.operation for run in runs.get(job, ())][-1:]
+    at, first, last, *stop = seconds(submission.end_ns, probes[0].begin_ns, probes[-1].end_ns, *(e.end_ns for e in cut))
+    what = f"its run on {runs[job][-1].worker} was cut short at {stop[0]}" if cut else "no worker began it"
+    summary = (
+        f"the job {job} was submitted at {at}, and {what}. From {first} to {last}, without any fault, the workers ran "
+        f"{len(probes):,} later jobs and were idle in between, but did not run this one"
+    )
+    why = f"But the job {job} had still not run to its end."
+    events = events_of(submission, *cut, probes[0], probes[-1])
+    return Finding("lost job", summary, events, wrong=probes[-1], why=why)

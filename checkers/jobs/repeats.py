@@ -1,0 +1,105 @@
+"""The checkers of jobs that run again: at most once, and never at the same time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
+from kingslayer.checkers.words import seconds
+from kingslayer.history import History
+from kingslayer.verdict import Held, Verdict
+
+JOBS_MIN: Final = 5
+"""A valid verdict needs so many jobs that ran to their end."""
+
+
+class AtMostOnce:
+    """No job begins twice.
+
+    Detects: "job ran twice", also if the first run was cut short.
+
+    Cannot detect: a second run after the end of the history; a run that is killed before the job can report.
+
+    Cost: O(n).
+
+    Why it is sound: the harness submits each job once and never repeats a call, whatever its outcome was. Each run in
+    the history was reported from inside the job. No time matters.
+    """
+
+    name = "at most once"
+
+    def check(self, history: History) -> Verdict:
+        """Report each job with a second run. The verdict is unknown if hardly any job ran."""
+        runs = runs_of(history)
+        submissions = {each.invocation.key: [each] for each in history.operations([SUBMIT, PROBE])}
+        found = []
+        for job, (first, second, *_) in ((job, each) for job, each in runs.items() if len(each) > 1):
+            one, other = seconds(first.operation.begin_ns, second.operation.begin_ns)
+            summary = (
+                f"the job {job} was submitted once, but {first.worker} began it at {one}, and {second.worker} began it "
+                f"again at {other}"
+            )
+            events = events_of(*submissions.get(job, ()), first.operation, second.operation)
+            why = f"But {first.worker} had begun this job before."
+            found.append(Finding("job ran twice", summary, events, wrong=second.operation, why=why))
+        return judged(self.name, found, runs, f"None of {len(runs):,} jobs began twice.")
+
+
+class NeverAtTheSameTime:
+    """Two runs of one job never overlap.
+
+    Detects: "job ran twice at once". A job whose worker is paused still runs, if it goes on afterwards.
+
+    Cannot detect: an overlap that is shorter than the time between two questions of the harness; an overlap with a run
+    that stays paused until it is killed, or that has no end in the history.
+
+    Cost: O(n).
+
+    Why it is sound: a job began before its run was invoked, and it answered a question that was asked at `alive_ns`. So
+    it ran during all the time between the two. Only these certain times are compared, and the harness measures both by
+    its own clock. A report that comes late, or from a job that has been killed since, makes them shorter.
+    """
+
+    name = "never at the same time"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first overlap of each job. The verdict is unknown if hardly any job ran, or only on one worker."""
+        runs = runs_of(history)
+        found = [finding for job, each in runs.items() if (finding := next(_overlaps(job, each), None))]
+        if not found and len({run.worker for each in runs.values() for run in each}) == 1:
+            return Verdict(status="unknown", reasons=("one worker ran all jobs, and a verdict needs 2 workers",))
+        again = sum(len(each) > 1 for each in runs.values())
+        proved = f"None of {len(runs):,} jobs ran twice at the same time; {again:,} of them ran more than once."
+        return judged(self.name, found, runs, proved)
+
+
+def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[JobRun]], proved: str) -> Verdict:
+    """Return the verdict of some findings. Without any, it is unknown if too few jobs ran to their end."""
+    ended = sum(any(run.operation.answer for run in each) for each in runs.values())
+    if not found and ended < JOBS_MIN:
+        reason = f"only {ended} jobs ran to their end, and a verdict needs {JOBS_MIN}"
+        return Verdict(status="unknown", reasons=(reason,))
+    return verdict_of(checker, found, proved=proved)
+
+
+def _overlaps(job: str, runs: Sequence[JobRun]) -> Iterator[Finding]:
+    """Yield a finding for each run that began while an earlier one certainly ran."""
+    longest, until_ns = None, -1
+    for run in runs:
+        if run.alive_ns is None:
+            continue
+        if longest and run.operation.begin_ns <= until_ns:
+            first, second = longest.operation, run.operation
+            one, other, until = seconds(first.begin_ns, second.begin_ns, until_ns)
+            summary = (
+                f"{longest.worker} ran the job {job} from {one} until {until} at least, and {run.worker} began it at "
+                f"{other}"
+            )
+            held = Held(first.invocation.index, "ran the job", first.begin_ns, until_ns)
+            why = f"But when it began, {longest.worker} was still running this job."
+            events = events_of(first, second)
+            yield Finding("job ran twice at once", summary, events, wrong=second, why=why, holds=(held,))
+        if run.alive_ns > until_ns:
+            longest, until_ns = run, run.alive_ns

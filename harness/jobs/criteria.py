@@ -1,0 +1,41 @@
+"""What the run of a job queue is judged by."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, get_args
+
+import msgspec
+
+from kingslayer.checkers.every_run.stats import Stats
+from kingslayer.checkers.jobs.losses import AtLeastOnce
+from kingslayer.checkers.jobs.repeats import JOBS_MIN, AtMostOnce, NeverAtTheSameTime
+from kingslayer.config import RunRecord
+from kingslayer.errors import HistoryError
+from kingslayer.harness.run.judge import Criteria
+from kingslayer.protocols import Checker
+
+Promise = Literal["at least once", "at most once", "never at the same time"]
+PROMISES: Final[tuple[Promise, ...]] = get_args(Promise)
+
+
+class Settings(msgspec.Struct, frozen=True):
+    """The arguments of `JobQueue` that RunConfig lacks, and the workers' names. They are the settings in run.json."""
+
+    promises: tuple[Promise, ...]
+    workers: tuple[str, ...]
+    patience: float
+    longest_job: float
+
+
+def criteria(record: RunRecord) -> Criteria:
+    """Return the checker of each promise.
+
+    Raises:
+        HistoryError: the settings of the record are damaged.
+    """
+    try:
+        settings = msgspec.convert(record.settings, Settings)
+    except msgspec.ValidationError as error:
+        raise HistoryError(f"the settings in run.json are damaged: {error}") from None
+    every: list[Checker] = [AtLeastOnce(settings.patience, settings.workers), AtMostOnce(), NeverAtTheSameTime()]
+    return Criteria(lambda: [each for each in every if each.name in settings.promises], Stats(often=JOBS_MIN))
