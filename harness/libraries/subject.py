@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -23,7 +25,7 @@ from kingslayer.harness.libraries.client import FunctionClient, Shared
 from kingslayer.harness.libraries.crew import Crew, Seat
 from kingslayer.harness.libraries.criteria import criteria
 from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, worker_faults
-from kingslayer.harness.libraries.instance import CAMPAIGN, Recipe
+from kingslayer.harness.libraries.instance import CAMPAIGN, MISTAKES, Recipe
 from kingslayer.harness.libraries.processes import forking
 from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.served import server_faults, serving
@@ -39,6 +41,7 @@ from kingslayer.nemesis.library_server import KILL_SERVER
 from kingslayer.verdict import Summary
 
 INTERVAL_MIN_S: Final = 1.0
+RETRY_S: Final = 0.2
 RECORD_LOCK: Final = "this looks like a POSIX record lock, which does not separate threads: give processes=True"
 
 
@@ -99,7 +102,7 @@ class Library(Subject):
             )
             crew.seat([Seat(name, addresses.get(name), self.recipe, forker) for name in names])
             stack.push_async_callback(crew.close)
-            methods = self._accept(await unless(run.stop, self._find_methods(crew.workers[names[0]], board)))
+            methods = self._accept(await unless(run.stop, self._await_methods(crew.workers[names[0]], board)))
             self._plan(crew, methods)
             await unless(run.stop, crew.prepare())
             faults, expires = Faults(crew, self.schedule), bool(self.promises.tested_timeout_s)
@@ -118,6 +121,17 @@ class Library(Subject):
         serve = stack.enter_async_context(serving(self.server, names, run.folder.path))
         crew.server = await unless(run.stop, serve)
         return {name: crew.server.address(name) for name in names}
+
+    async def _await_methods(self, seat: Seat, board: Board) -> Mapping[str, bool]:
+        """Return the methods. A server that was just started may listen, and still refuse its clients for a while."""
+        end_s = time.monotonic() + (self.promises.patience if self.server and self.server.command else 0)
+        while True:
+            try:
+                return await self._find_methods(seat, board)
+            except ContractError as error:
+                if time.monotonic() >= end_s or isinstance(error.__cause__, MISTAKES):
+                    raise
+            await asyncio.sleep(RETRY_S)
 
     async def _find_methods(self, seat: Seat, board: Board) -> Mapping[str, bool]:
         """Make one object before all others. Return its methods, each with whether it is async."""

@@ -124,9 +124,15 @@ def test_a_client_that_goes_round_its_address_is_told():
 
 
 def test_a_server_that_crashes_ends_the_run():
-    """The error says how it ended, and where its log is."""
+    """The error says how it ended, and where its log is. A refusal right after its start is no error."""
+    refusals = [ConnectionError("the server is starting up")]
 
     class Deadly(Lock):
+        def __init__(self, worker, address):
+            if refusals:
+                raise refusals.pop()
+            super().__init__(worker, address)
+
         def release(self):
             os.kill(servers()[0][0], signal.SIGKILL)
             return False
