@@ -54,7 +54,7 @@ def guesses(case: Case, anomaly_s: float) -> Iterator[Case]:
     Another node leads in each run of a real cluster. So these faults are also tried on whoever leads.
     """
     before = tuple(step for step in case.steps if step.start_s <= anomaly_s)
-    if case.steps:
+    if case.steps and not (before and case.config.is_of_library):  # its runs come one by one, so a miss costs more
         yield Case(case.config, ()).changed(time_limit_s=min(case.config.time_limit_s, math.ceil(anomaly_s + QUIET_S)))
     for steps in (before[-1:], before[-2:]) if before else ():
         yield shortened(Case(case.config, tuple(_on_leader(step, _names(case.config)[0]) for step in steps)))

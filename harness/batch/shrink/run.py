@@ -27,6 +27,7 @@ from kingslayer.harness.cluster import session
 from kingslayer.harness.cluster.registry import is_simulated
 from kingslayer.harness.run.store import SCHEDULE, RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.op import Op
 from kingslayer.verdict import Summary
 
 FINAL_RUNS: Final = 10
@@ -178,9 +179,8 @@ def _read(path: Path, kind: str, warn: Callable[[str], None]) -> tuple[Case, int
     summary, history = check(path, "", None, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
-    events = history.events
     found = [
-        (max((events[at].time / 1e9 for at in each.witness if 0 <= at < len(events)), default=math.inf), each.kind)
+        (_second_of(each.witness, history.events, record.config), each.kind)
         for each in summary.anomalies
         if kind in ("", each.kind)
     ]
@@ -190,6 +190,13 @@ def _read(path: Path, kind: str, warn: Callable[[str], None]) -> tuple[Case, int
     anomaly_s, kind = min(found)
     config = replace(record.config, nemesis=(), schedule="")
     return Case(config, record.schedule.steps), summary.ops.ok, kind, min(anomaly_s, config.time_limit_s)
+
+
+def _second_of(witness: Sequence[int], events: Sequence[Op], config: RunConfig) -> float:
+    """Return when an anomaly came about. A library is stuck from its last success on, long before that is proved."""
+    shown = [events[at] for at in witness if 0 <= at < len(events)]
+    successes = [each for each in shown if each.type == "ok" and config.is_of_library]
+    return max((each.time / 1e9 for each in successes or shown), default=math.inf)
 
 
 def _free_name(folder: Path, name: str) -> str:
