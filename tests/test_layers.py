@@ -71,10 +71,10 @@ def test_the_team_speaks_to_facets() -> None:
 def test_the_kernel_needs_few_libraries() -> None:
     """The kernel imports the standard library, msgspec, numpy, and cython for its loops.
 
-    Formats may need more, and what the commands share to print needs click.
+    Formats may need more, and what the commands share needs click.
     """
     for path in product_files():
-        own = "formats" in path.parts or path.name == "terminal.py"
+        own = "formats" in path.parts or path.name in ("terminal.py", "click_types.py")
         if folder_of(module_name(path)) == "kernel" and not own:
             others = {name.split(".")[0] for name in imports(path)} - set(sys.stdlib_module_names) - {"kingslayer"}
             assert others <= KERNEL_LIBRARIES, path
