@@ -82,7 +82,9 @@ class OneBeliever:
             f"{length}: {why}"
         )
         events = events_of(old.first, new.first, old.last, new.last)
-        return Finding("two leaders at once", summary, events, wrong=old.last, why=why, holds=(old.held(), new.held()))
+        return Finding(
+            "two leaders at once", summary, events, wrong=old.last, why=f"But {why}.", holds=(old.held(), new.held())
+        )
 
 
 def _reigns(history: History) -> list[_Reign]:

@@ -25,6 +25,7 @@ GRANTS: Final = {
 
 HOLDS_MIN: Final = 5
 """A valid verdict needs so many certain holds."""
+TOO_FEW: Final = f"and a verdict needs {HOLDS_MIN} grants to 2 workers"
 
 LATE_NS: Final = 100_000_000
 """A worker that starts so long after the first one is a newcomer."""
@@ -110,8 +111,7 @@ class OneHolder:
                 found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
         if not found and (len(certain) < HOLDS_MIN or len(set(certain)) < 2):
-            reason = f"only {len(certain)} grants to {len(set(certain))} workers could be checked"
-            reason += f", and a verdict needs {HOLDS_MIN} grants to 2 workers"
+            reason = f"only {len(certain)} grants to {len(set(certain))} workers could be checked, {TOO_FEW}"
             return Verdict(status="unknown", reasons=(reason, *excuses[:1]))
         proved = f"In {len(certain):,} grants, no worker got what another one still had."
         return verdict_of(self.name, found, proved=proved, reasons=() if found else excuses[:1])
@@ -214,7 +214,7 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
         evidence += [cause.grant, cause.late]
     elif newcomer := _newcomer(history, first.grant.end_ns, second.grant.end_ns):
         summary += f". Meanwhile {name_of(newcomer)} had started, and made its object"
-    return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=why)
+    return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=f"But {why}.")
 
 
 def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:

@@ -120,7 +120,9 @@ class Succession:
         why = "was given back" if is_given_back and not (cause and self.expires) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
         evidence = events_of(*filter(None, (grant, ending, cause, refusals[0], refusals[-1])))
-        return verdict_of(self.name, [Finding("stuck", summary + since, evidence)])
+        return verdict_of(
+            self.name, [Finding("stuck", summary + since, evidence, why=f"But it {why}.", wrong=refusals[-1])]
+        )
 
     def _ends(self, call: Operation) -> bool:
         """Return whether what a call may have left behind must end when its worker is gone."""

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.checkers.locks.holders import TOO_FEW
 from kingslayer.config import RunConfig, RunRecord
 from kingslayer.errors import ContractError, OpError, UsageError, describe
 from kingslayer.generator import Generator
@@ -178,7 +179,8 @@ class Library(Subject):
         known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
         interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
-        self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s)
+        call_s = max(promises.patience, interval_s if "pause-worker" in families else 0)  # a call outlasts its pause
+        self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=call_s)
         self.schedule = plan_faults(self.config, families, [*crew.workers], promises.loss_s)
         crew.pause_s = min(promises.loss_s, interval_s)
         crew.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
@@ -217,7 +219,10 @@ class Library(Subject):
         return criteria(record)
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Add a remark if threads may have caused the anomaly."""
-        if summary.anomalies and self._shared.board.has_record_lock:
-            return replace(summary, reasons=(*summary.reasons, RECORD_LOCK))
-        return summary
+        """Add a remark if threads may have caused an anomaly. Drop those about too little evidence: it is enough."""
+        if not summary.anomalies:
+            return summary
+        reasons = [reason for reason in summary.reasons if not reason.endswith(TOO_FEW)]
+        error = (summary.error or "").removesuffix("; ".join(summary.shortfall)).removesuffix("; ") or None
+        reasons += [RECORD_LOCK] if self._shared.board.has_record_lock else []
+        return replace(summary, reasons=tuple(reasons), error=error, shortfall=())

@@ -31,6 +31,9 @@ RUSH_ROUND_S: Final = 0.01
 KILL_HOLD_S: Final = 2.0
 """How long a worker waits at most, with what it has, for a killed server to come back and give it to another one."""
 
+LULL: Final = 0.6
+"""In this share of a long hold, nobody asks. A request that is refused may keep a lock fresh, and so hide its end."""
+
 POLL_S: Final = 0.1
 """How often an elector is asked what its callbacks have said."""
 
@@ -39,7 +42,7 @@ GRANTS_MIN: Final = 2 * HOLDS_MIN
 
 FATES: Final = {"brief": 0.76, "any length": 0.04, "dies": 0.06, "slow": 0.14}
 """The shares of what happens to a holder. Only where holds expire, it dies or is slow."""
-FIRST_FATES: Final = ("brief", "brief", "host", "brief", "brief", "dies", "slow", "host", "longest")
+FIRST_FATES: Final = ("brief", "host", "brief", "host", "brief", "dies", "slow", "host", "longest")
 """Those of the first holders, so that even a short run has each. A host holds on until a newcomer has asked."""
 
 
@@ -108,6 +111,7 @@ class Work:
     kills_s: Sequence[float] = ()
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
+    _lull_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
     _believed_s: dict[str, float] = field(default_factory=dict)
@@ -229,13 +233,16 @@ class Work:
             return
         timeout_s, longest_s = self.promises.tested_timeout_s, self.promises.longest_hold_s
         drawn = random.choices([*FATES], [*FATES.values()])[0] if self._running() else "brief"
-        match fate := next(self._fates, drawn):
-            case "host" | "longest" if self.absent:
-                yield from self._host(longest_s, stays=fate == "longest")
-            case "longest" if not timeout_s:
+        match next(self._fates, drawn):
+            case "host" if self.absent:
+                yield from self._host(longest_s)
+            case "longest":
+                self._begin_lull(ending, LULL * longest_s)
                 yield longest_s
             case "any length":
-                yield longest_s * 30 ** -random.random()
+                length_s = longest_s * 30 ** -random.random()
+                self._begin_lull(ending, LULL * length_s)
+                yield length_s
             case "dies" if timeout_s:
                 ending = Call("die", ending.key)
                 if self.board.claims.get(ending.key) == 1:
@@ -259,10 +266,15 @@ class Work:
         self.kills_s = [at_s for at_s in self.kills_s if at_s > now_s + 2 * longest_s]  # others need a turn, too
         return longest_s
 
-    def _host(self, longest_s: float, stays: bool) -> Script:
+    def _begin_lull(self, ending: Call, length_s: float) -> None:
+        """Let nobody ask for the lock or the leadership for a while, unless a fault needs their requests."""
+        if ending.key is None and (end_s := self.now_s() + length_s) < self.next_fault_s():
+            self._lull_s = end_s
+
+    def _host(self, longest_s: float) -> Script:
         """Invite a newcomer, and wait until it has had some rounds to ask."""
         newcomer, until_s = self.absent.pop(), self.now_s() + longest_s
-        while (stays or newcomer not in self.board.present) and self.now_s() < until_s - 4 * ROUND_S:
+        while newcomer not in self.board.present and self.now_s() < until_s - 4 * ROUND_S:
             yield ROUND_S
         yield min(4 * ROUND_S, longest_s)
 
@@ -289,7 +301,8 @@ class Work:
 
     def _next_round_s(self, has_won: bool) -> float:
         if not self._is_rush():
-            return ROUND_S - self.now_s() % ROUND_S
+            begin_s = max(self.now_s(), self._lull_s)
+            return begin_s + ROUND_S - begin_s % ROUND_S - self.now_s()
         return 0.0 if has_won else RUSH_ROUND_S - self.now_s() % RUSH_ROUND_S
 
 

@@ -42,7 +42,8 @@ class Memory:
 
     def connect(self, worker):
         async def acquire():
-            if self.owner and not (self.bug == "ends" and time.monotonic() > self.since_s + 0.3):
+            if self.owner and not (self.bug == "ends" and time.monotonic() > self.since_s + 0.4):
+                self.since_s = time.monotonic()
                 return worker in self.confused
             self.owner, self.since_s = worker, time.monotonic()
             try:
@@ -62,7 +63,7 @@ class Memory:
 
 
 def test_a_long_hold_shows_a_lock_that_ends():
-    """No timeout is promised, so the lock must last for more than a second."""
+    """This one ends only if nobody has asked for it for a while."""
     with pytest.raises(AnomalyFound, match="double grant"):
         Workers(Memory("ends").connect, count=3, time_limit=3, seed=1).check_lock()
 
