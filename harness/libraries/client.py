@@ -116,6 +116,7 @@ class FunctionClient:
                 await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.expires)
             case _:
                 await self._call(call.f, *filter(None, [call.key]))
+                self._board.is_free |= self._board.holder == self._seat.name
         return None
 
     async def _replace(self, is_polite: bool = True) -> None:
@@ -165,8 +166,12 @@ class FunctionClient:
             server.require_used(self._seat.name, self._carried_bytes if method == "acquire" else 0)
 
     def _trap(self, method: str) -> Trap | None:
+        """Return the trap for a call. An async request stops before it knows that it wins, so that is guessed."""
         trap = self._shared.crew.trap
         if trap is None or trap.point.call != ("take" if method in ANSWERS else "give"):
+            return None
+        is_async = self._shared.methods[method]
+        if is_async and method in ANSWERS and not self._board.may_get(self._seat.name, method):
             return None
 
         async def reached(place: str) -> bool:
@@ -175,7 +180,7 @@ class FunctionClient:
                 self._calls_left = CALLS_AFTER_CANCEL
             return is_cancelled
 
-        return Trap(trap.point.request, reached) if self._shared.methods[method] or not trap.cancels else None
+        return Trap(trap.point.request, reached) if is_async or not trap.cancels else None
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, seat = self._shared.recorder, self._seat.name

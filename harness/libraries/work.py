@@ -57,6 +57,8 @@ class Board:
         waiting: the tasks that must still be handed out.
         held: by seat, the task that was claimed last.
         holder: the seat that got something last.
+        is_free: whether that seat has given it back.
+        has_refused: whether the lock has ever been refused. If not, the library lets its callers wait.
         present: the seats whose first object has been made.
         has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
     """
@@ -67,12 +69,19 @@ class Board:
         self.waiting: set[str] = set()
         self.held: dict[str, str] = {}
         self.holder: str | None = None
+        self.is_free, self.has_refused = True, False
         self.present: set[str] = set()
         self.has_record_lock: bool | None = None
 
     def new_name(self, prefix: str) -> str:
         """Return a name for a worker or a task."""
         return f"{prefix}-{self._run}-{next(self._numbers)}"
+
+    def may_get(self, seat: str, method: str) -> bool:
+        """Return whether a request that begins now is likely to succeed."""
+        if method == "claim":
+            return bool(self.waiting)
+        return self.is_free or (seat == self.holder if method == "leader" else not self.has_refused)
 
     def claimed(self, seat: str, task: str) -> None:
         """Note a claim."""
@@ -151,6 +160,8 @@ class Work:
                 yield from self._hold(Call("release"), random)
                 if is_last:
                     return
+            else:
+                self.board.has_refused = True
 
     def leader(self, seat: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
@@ -211,7 +222,7 @@ class Work:
         self._grants += not self._is_rush()
         is_last = not self._running() and self._grants >= least
         self._is_handed_over |= is_last and seat != self.board.holder
-        self.board.holder, self._progress_s = seat, self.now_s()
+        self.board.holder, self.board.is_free, self._progress_s = seat, False, self.now_s()
         return is_last
 
     def _submit(self) -> Script:
