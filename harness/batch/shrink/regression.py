@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -11,7 +12,7 @@ import msgspec
 from kingslayer.config import OPTIONS, RunConfig, pytest_words
 from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
+from kingslayer.harness.cluster.registry import SIMULATED, SYSTEMS, is_simulated
 from kingslayer.harness.libraries.variation import VARIATION, Variation
 from kingslayer.quoting import command_line, python_docstring, python_literal
 
@@ -24,7 +25,7 @@ def name_of(config: RunConfig, kind: str) -> str:
     return "_".join(re.findall("[a-z0-9]+", f"test {config.name()} {kind}".lower()))
 
 
-def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int) -> str:
+def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, to: Path = Path()) -> str:
     """Return a file for pytest. It expects the schedule beside it, in a JSON file with the same name.
 
     Args:
@@ -33,6 +34,7 @@ def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int)
         kind: of the anomaly.
         rates: sentences for the header.
         repeats: the number of runs.
+        to: the file's folder, as the user named it.
     """
     config, system = case.config, case.config.system_and_version()
     given = {key: value for key, value in config.given().items() if key not in _SET_APART}
@@ -48,8 +50,11 @@ def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int)
     call = ["run_workload(", *(f"    {each}," for each in arguments), ")"]
     body = call if is_virtual else [f"for _ in range({repeats}):", *(f"    {line}" for line in call)]
     header = "\n".join([f"{system}, workload {config.workload}: {kind}.", "", *rates, ""])
-    header += f"\n`kingslayer shrink` wrote this test. Run it in its folder with:\n\n    pytest {name}.py"
-    header += f" {command_line(words)}" if words else ""
+    is_shipped = config.system in SYSTEMS  # a user's file or module is found only from the folder of the run
+    where = "its folder" if is_shipped else "the folder where you ran shrink"
+    path = f"{name}.py" if is_shipped else str(to / f"{name}.py")
+    header += f"\n`kingslayer shrink` wrote this test. Run it in {where} with:\n\n    "
+    header += command_line(["pytest", path, *words])
     lines = [
         python_docstring(f"{header}\n"),
         "\nfrom pathlib import Path\n\n",

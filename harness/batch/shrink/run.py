@@ -163,7 +163,7 @@ def _write(to: Path, case: Case, kind: str, rate: Rate, rates: Sequence[str]) ->
     if case.config.is_of_library:
         text = regression.library_source(name, case, kind, rates, repeats, os.path.relpath(Path.cwd(), to.resolve()))
     else:
-        text = regression.source(name, case, kind, rates, repeats)
+        text = regression.source(name, case, kind, rates, repeats, to)
     return RunFolder(to).write(f"{name}.py", text)
 
 

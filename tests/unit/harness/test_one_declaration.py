@@ -68,6 +68,13 @@ def test_the_options_of_the_machines_go_to_pytest() -> None:
     assert "nodes=" not in text
 
 
+def test_a_shrunk_test_of_a_users_system_runs_where_that_is_found() -> None:
+    """The path of a description holds in the user's folder, not in that of the test."""
+    case = Case(replace(CONFIG, system="kingslayer.toml", version="dev", backend="netns"), ())
+    text = source("test_it", case, "double grant", [], 1, Path("regressions"))
+    assert "pytest regressions/test_it.py --cluster-system=kingslayer.toml:dev" in text
+
+
 def test_pytest_injects_as_many_faults_as_the_command(run_workload, tmp_path: Path, request, monkeypatch) -> None:
     """Where leases expire, a fault comes every 3 s."""
     monkeypatch.setattr(request.config.option, "cluster_store", str(tmp_path))
