@@ -179,8 +179,6 @@ class Queue(Subject):
     async def _submit_first(self, client: Submitter, job: str) -> None:
         try:
             await limited(START_S, client.invoke, Call(SUBMIT, job, job))
-        except ContractError:
-            raise
         except Exception as error:
             what = error if isinstance(error, TookTooLong) else f"raised {describe(error)}"
             raise ContractError(f"before any fault, submit {what}") from error

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kingslayer.errors import ContractError, describe
-from kingslayer.harness.libraries.instance import MISTAKES, Caller
+from kingslayer.harness.libraries.instance import Caller
 from kingslayer.op import Call
 
 
@@ -29,13 +28,9 @@ class Submitter:
     async def invoke(self, call: Call) -> Any:
         """Submit the job that is the call's key. After an exception, the outcome is unknown.
 
-        Raises:
-            ContractError: the exception is a mistake in the function.
+        That includes an AttributeError: the function has worked before the first fault, so the library raised it.
         """
-        try:
-            await self._caller.call(partial(self._submit, *self._arguments(call.key)))
-        except MISTAKES as error:
-            raise ContractError(f"submit raised {describe(error)}") from error
+        await self._caller.call(partial(self._submit, *self._arguments(call.key)))
         return call.value
 
     async def close(self) -> None:

@@ -22,7 +22,7 @@ POLL_S: Final = 0.01
 
 
 class WorkerProcess:
-    """A worker with all its children, also those in other process groups. It implements nemesis.workers.Worker."""
+    """A worker with all its children, also those in other process groups. See Worker in nemesis/workers.py."""
 
     def __init__(self, name: str, keeper: LocalProgram) -> None:
         self.name, self._keeper = name, keeper
