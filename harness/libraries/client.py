@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -21,7 +22,11 @@ from kingslayer.harness.libraries.processes import Process
 from kingslayer.harness.libraries.traps import Trap
 from kingslayer.harness.libraries.work import Board
 from kingslayer.harness.run.recorder import Recorder
+from kingslayer.nemesis.workers import Ambush
 from kingslayer.op import GONE, Call
+
+TURN_S: Final = 0.25
+"""How long a request waits for another one that goes first."""
 
 CALLS_AFTER_CANCEL: Final = 8
 """So often an object is still asked for something after a cancel, as in a real program: it may be confused now."""
@@ -36,6 +41,7 @@ class Shared:
         expires: whether a worker that dies may keep what it has.
         keeps: says for each cancelled call that takes something whether its object stays in use, or is closed at once.
         kept: by seat, a client whose object stays in use.
+        turn: is held by the request that goes first.
     """
 
     crew: Crew
@@ -46,6 +52,7 @@ class Shared:
     expires: bool
     keeps: Iterator[bool]
     kept: dict[str, FunctionClient] = field(default_factory=dict)
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class FunctionClient:
@@ -141,11 +148,10 @@ class FunctionClient:
         return term
 
     async def _call(self, method: str, *args: str) -> Any:
-        assert self._worker is not None
         faults = self._shared.faults
         sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s()
         try:
-            answer = await self._worker.call(method, args, self._trap(method))
+            answer = await self._send(method, args)
         except Indefinite as reason:
             self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
             raise
@@ -165,22 +171,38 @@ class FunctionClient:
             # A task or a leadership may have come while the object was made. A lock comes only when it is asked for.
             server.require_used(self._seat.name, self._carried_bytes if method == "acquire" else 0)
 
-    def _trap(self, method: str) -> Trap | None:
-        """Return the trap for a call. An async request stops before it knows that it wins, so that is guessed."""
-        trap = self._shared.crew.trap
-        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give"):
-            return None
-        is_async = self._shared.methods[method]
-        if is_async and method in ANSWERS and not self._board.may_get(self._seat.name, method):
-            return None
+    async def _send(self, method: str, args: tuple[str, ...]) -> Any:
+        """Call a method, with the trap if one is set for it.
 
+        An async request stops at a wait, before it is known to win. So it has the trap only if it is likely to, and
+        the others let it go first.
+        """
+        assert self._worker is not None
+        worker, trap, turn = self._worker, self._shared.crew.trap, self._shared.turn
+        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give"):
+            return await worker.call(method, args, None)
+        if not self._shared.methods[method]:
+            return await worker.call(method, args, None if trap.cancels else self._trap(trap, method))
+        if method not in ANSWERS:
+            return await worker.call(method, args, self._trap(trap, method))
+        try:
+            await asyncio.wait_for(turn.acquire(), TURN_S)
+        except TimeoutError:
+            return await worker.call(method, args, None)
+        try:
+            may_get = self._board.may_get(self._seat.name, method)
+            return await worker.call(method, args, self._trap(trap, method) if may_get else None)
+        finally:
+            turn.release()
+
+    def _trap(self, trap: Ambush, method: str) -> Trap:
         async def reached(place: str) -> bool:
             is_cancelled = trap.reached(self._seat.name, method, place) and trap.cancels
             if is_cancelled and method in ANSWERS and next(self._shared.keeps):
                 self._calls_left = CALLS_AFTER_CANCEL
             return is_cancelled
 
-        return Trap(trap.point.request, reached) if is_async or not trap.cancels else None
+        return Trap(trap.point.request, reached)
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, seat = self._shared.recorder, self._seat.name

@@ -80,7 +80,7 @@ class Board:
     def may_get(self, seat: str, method: str) -> bool:
         """Return whether a request that begins now is likely to succeed."""
         if method == "claim":
-            return bool(self.waiting)
+            return any(not self.claims[task] for task in self.waiting)
         return self.is_free or (seat == self.holder if method == "leader" else not self.has_refused)
 
     def claimed(self, seat: str, task: str) -> None:

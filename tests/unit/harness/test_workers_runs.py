@@ -223,4 +223,4 @@ def test_a_task_must_come_back_after_a_kill_inside_its_claim(tmp_path):
     """Its twin is the correct queue."""
     queue = partial(Queue, tmp_path, TIMEOUT_S, "two steps")
     with pytest.raises(AnomalyFound, match="lost task"):
-        InProcesses(queue, timeout=TIMEOUT_S, faults="kill", time_limit=2, interval=2, patience=2).check_claims()
+        InProcesses(queue, timeout=TIMEOUT_S, faults="kill", time_limit=2, interval=3, patience=2).check_claims()
