@@ -30,6 +30,8 @@ CONFIG_MAPS: Final = f"{NAMESPACE}/configmaps"
 Object = dict[str, Any]
 """An object of the API, as its JSON has it."""
 
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
 _AUTHORIZATION: Final = f"Authorization: Bearer {TOKEN}\r\n"
 _DEFINITE: Final = frozenset((400, 401, 403, 404, 405, 409, 413, 415, 422, 429))
 """The statuses of writes that were refused. After any other, such as 500 or 504, etcd may still commit the write."""
@@ -64,6 +66,7 @@ class Connection:
     def __init__(self, address: str) -> None:
         self._address = address
         self._http = HttpConnection(address, _AUTHORIZATION, _TLS)
+        self._spare: asyncio.Task[_Streams] | None = None
 
     async def open(self) -> None:
         """Connect."""
@@ -71,7 +74,15 @@ class Connection:
 
     async def close(self) -> None:
         """Disconnect."""
+        if self._spare is not None:
+            self._spare.add_done_callback(_discard)
+            self._spare.cancel()
+            self._spare = None
         await self._http.close()
+
+    def prepare_watch(self) -> None:
+        """Connect for the next watch already. On a busy machine, the TLS handshake would take all of a short watch."""
+        self._spare = self._spare or asyncio.create_task(_connect(self._address))
 
     async def serves(self) -> bool:
         """Say whether the server is ready, and can do a consistent read in the namespace of the facets."""
@@ -146,10 +157,10 @@ class Connection:
         """
         assert after > 0, "the resourceVersion 0 would mean any"
         path = f"{collection}?{urlencode({'watch': 'true', 'resourceVersion': after, **query})}"
-        host, _, port = self._address.rpartition(":")
+        connecting, self._spare = self._spare or _connect(self._address), None
+        self.prepare_watch()
         try:
-            async with asyncio.timeout(OPEN_TIMEOUT_S):
-                reader, writer = await asyncio.open_connection(host, int(port), ssl=_TLS)
+            reader, writer = await connecting
             try:
                 # HTTP/1.0 has no chunks, so the body is one event on each line.
                 writer.write(f"GET {path} HTTP/1.0\r\n{_AUTHORIZATION}\r\n".encode())
@@ -166,6 +177,17 @@ class Connection:
             raise Definite("the server ended the watch") from None
         except OSError as error:
             raise Definite(f"the watch has no connection: {str(error) or 'not in time'}") from None
+
+
+async def _connect(address: str) -> _Streams:
+    host, _, port = address.rpartition(":")
+    async with asyncio.timeout(OPEN_TIMEOUT_S):
+        return await asyncio.open_connection(host, int(port), ssl=_TLS)
+
+
+def _discard(connecting: asyncio.Task[_Streams]) -> None:
+    if not connecting.cancelled() and connecting.exception() is None:
+        connecting.result()[1].transport.abort()
 
 
 def name_of(key: object) -> str:

@@ -28,6 +28,11 @@ class KubernetesWatch(Connection):
     The API selects by labels, not by prefixes. So the part of a key up to its first "/" is a label.
     """
 
+    async def open(self) -> None:
+        """Connect, also for the first watch."""
+        await super().open()
+        self.prepare_watch()
+
     async def put(self, key: str, value: Any) -> int:
         """Set the value. A random field makes this a change even if the value is the same."""
         data = {"key": key, "value": value, "write": secrets.token_hex(8)}
