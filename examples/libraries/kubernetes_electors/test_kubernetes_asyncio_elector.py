@@ -21,5 +21,5 @@ def test_one_leader(kube_apiserver):
                 lock = LeaseLock("asyncio", "default", self.worker, api)
                 await leaderelection.LeaderElection(electionconfig.Config(lock, 4, 2, 1, started, stopped)).run()
 
-    run = {"server": kube_apiserver.address, "faults": "silence", "count": 2, "time_limit": 15}
+    run = {"server": kube_apiserver.address, "faults": "silence", "count": 2, "time_limit": 13}
     Workers(Elector, timeout=4, deadline=2, **run).check_leader()

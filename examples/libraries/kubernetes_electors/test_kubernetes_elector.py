@@ -22,5 +22,5 @@ class Elector:
 @pytest.mark.finds("two leaders at once")
 def test_one_leader(kube_apiserver):
     """A leader that cannot renew its lease stops before another one starts."""
-    run = {"server": kube_apiserver.address, "faults": "silence", "count": 2, "processes": True, "time_limit": 15}
+    run = {"server": kube_apiserver.address, "faults": "silence", "count": 2, "processes": True, "time_limit": 13}
     Workers(partial(Elector, kube_apiserver), timeout=4, deadline=2, **run).check_leader()
