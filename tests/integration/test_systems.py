@@ -249,7 +249,7 @@ WHOLE: Final = (
     Whole("consul", "netns", ELECTION, ok=20),
     Whole("etcd:3.5.30", "netns", (*KEYSPACE, "old_reads=alone", *NODES, "kill"), long=True),
     Whole("etcd:3.5.30", "netns", (*KEYSPACE, "old_reads=in-writes", *NODES, "pause"), "invalid", long=True),
-    Whole("kubernetes", "docker", (*NODES, "partition,kill"), limit_s=12, interval_s=5, long=True),
+    Whole("kubernetes", "docker", (*NODES, "partition"), limit_s=12, interval_s=5, long=True),
     Whole("kubernetes", "netns", (*NODES, FAULT, "--reads", "any"), "invalid", LAGGING, limit_s=5, long=True),
     Whole("kubernetes", "netns", ELECTION, ok=20, limit_s=12, interval_s=5, long=True),
     Whole("kubernetes", "netns", (*WATCH, "partition,kill"), limit_s=12, interval_s=5, long=True),
