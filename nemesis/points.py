@@ -9,11 +9,13 @@ gets the site that was hit, so a replay waits for that one.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
+import signal
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -25,12 +27,13 @@ from kingslayer.nemesis.measure import (
     every,
     require_running,
     restart_dead,
+    signal_servers,
     until,
     wait_states,
 )
 from kingslayer.nemesis.targets import TargetParams
 from kingslayer.parts import Hit, Points, Site
-from kingslayer.protocols import Cluster, Node
+from kingslayer.protocols import Cluster, HasAdministration, Node
 
 WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
 INTERVAL_S: Final = 3.0
@@ -43,6 +46,9 @@ OTHERS_S: Final = 0.25
 """When one node is hit, the others have so long to reach their point."""
 DONE_LOOKS: Final = 750
 """A hold and the death of a busy server may take 15 s."""
+During = Literal["work", "start", "compact", "defragment", "snapshot"]
+DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
+"""With their weights in a plan."""
 DEADLY: Final = ("kill", "power", "tear")
 
 
@@ -53,18 +59,23 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
         site: where it is held. Without one, the fault chooses; the rare ones first.
         pattern: a regular expression that is found in the name of each site that the fault may choose.
+        nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
+        during: provokes rare sites. "start" kills the servers first, and starts them. An action of the family admin is
+            asked of them, if the system has it. Without a site, such a fault takes the nth site of this work.
         within_s: how long the fault waits for its point. By default from the start of its step to the stop.
     """
 
     hold_ms: float = 20.0
     site: str = ""
     pattern: str = ""
+    nth: int = 1
+    during: During = "work"
     within_s: float = 3.0
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not 0 <= self.hold_ms <= HOLD_MS_MAX or not self.within_s > 0:
-            raise ValueError(f"hold_ms is 0 to {HOLD_MS_MAX}, and within_s is more than 0")
+        if not 0 <= self.hold_ms <= HOLD_MS_MAX or not self.within_s > 0 or self.nth < 1:
+            raise ValueError(f"hold_ms is 0 to {HOLD_MS_MAX}, and nth and within_s are more than 0")
         try:
             re.compile(self.pattern)
         except (re.error, RecursionError, OverflowError) as error:
@@ -78,6 +89,11 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
 def choose_hold_ms(random: Random, action: str) -> float:
     """Choose a hold. Before a crash it is long enough for an answer, and too short for most periodic flushes."""
     return log_uniform(random, 30, 1500, 2) if action == "delay" else log_uniform(random, 5, 60, 2)
+
+
+def choose_during(random: Random, weights: Mapping[During, int]) -> During:
+    """Choose the work in which the point is to be."""
+    return random.choices(list(weights), list(weights.values()))[0]
 
 
 class Stage(NamedTuple):
@@ -138,21 +154,32 @@ class AtPoint:
         self._cluster, self._params, self._action, self._nth = cluster, params, action, nth
         self._others = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
         self._points = {name: part(cluster.nodes[name]) for name in params.nodes}
+        is_possible = params.during in ("start", *getattr(cluster.system, "actions", ()))
+        self._during = params.during if is_possible else "work"
+        self._work: dict[str, asyncio.Task[None]] = {}
         self.hits: dict[str, Hit] = {}
 
     async def inject(self) -> dict[str, Any]:
         """Wait for the point, and until the action is done.
 
         Raises:
-            Definite: no server reached a point, so there is no fault.
+            Definite: no server reached a point, and nothing was asked of them. So there is no fault.
         """
-        await require_running(self._cluster.nodes, self._params.nodes)
-        await self._wait(await self._look())
-        if not self.hits:
-            params = self._params
-            what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
-            raise Definite(f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s")
-        return self._decided()
+        params = self._params
+        await require_running(self._cluster.nodes, params.nodes)
+        try:
+            await self._wait(await self._look())
+        finally:
+            await self._end_work()
+        nodes = list(self.hits if self._during == "work" else params.nodes)
+        decided = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
+        if self.hits:
+            return decided | {"site": next(iter(self.hits.values())).site}
+        what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
+        missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
+        if self._during == "work":
+            raise Definite(missed)
+        return decided | {"note": missed}
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead that should be. The agents have measured the holds."""
@@ -180,16 +207,23 @@ class AtPoint:
         others = await asyncio.gather(*(points.sites() for points in self._others))
         earlier = ({name: Site(site.visits, 0, site.hits) for name, site in each.items()} for each in others)
         sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
-        return stages(sites, self._nth, f"{params.hold_ms}")
+        rare, *later = stages(sites, self._nth, f"{params.hold_ms}")
+        if self._during == "start":  # steady sites do other work then
+            rare = rare._replace(nth=params.nth, but=())
+        elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
+            rare = rare._replace(nth=params.nth)
+        return [rare, *later]
 
     async def _wait(self, planned: Iterable[Stage]) -> None:
         """Arm one stage after the other until a node is hit, and then disarm."""
         loop, params = asyncio.get_running_loop(), self._params
+        if self._during == "start":
+            await self._kill(params.nodes)
         start_s = loop.time()
         for until_share, nth, site, but in planned:
             arms = (points.arm(self._action, params.hold_ms, nth, site, but) for points in self._points.values())
             await every(arms, "arming of points")
-            await self._begin()
+            self._begin_work()
             while not await self._gather() and loop.time() < start_s + until_share * params.within_s:
                 await asyncio.sleep(PAUSE_S)
             if self.hits:
@@ -199,8 +233,25 @@ class AtPoint:
             await asyncio.sleep(PAUSE_S)
         await self._disarm()
 
-    async def _begin(self) -> None:
-        """Begin the work in which the point is to be; called whenever a stage is armed."""
+    def _begin_work(self) -> None:
+        if not self._work and self._during != "work":
+            work = self._cluster.restart if self._during == "start" else self._administer
+            self._work = {name: asyncio.create_task(work(name)) for name in self._params.nodes}
+
+    async def _administer(self, name: str) -> None:
+        system = self._cluster.system
+        assert isinstance(system, HasAdministration)
+        with contextlib.suppress(Exception):  # its server may die in the middle of any answer
+            await system.actions[self._during](system, self._cluster.nodes[name])
+
+    async def _end_work(self) -> None:
+        """Stop waiting for servers that may never answer. A start without a hit goes on: it may be half-way."""
+        for name, task in self._work.items():
+            if self._during != "start" or name in self.hits:
+                task.cancel()
+        if self._work:
+            await asyncio.wait(self._work.values())
+        await every((task for task in self._work.values() if not task.cancelled()), self._during)
 
     async def _gather(self) -> dict[str, Hit]:
         found = await asyncio.gather(*(points.hit() for points in self._points.values()))
@@ -215,6 +266,6 @@ class AtPoint:
 
         await until(look, "the action at a point did not end", LOGS, looks_max=DONE_LOOKS)
 
-    def _decided(self) -> dict[str, Any]:
-        first = next(iter(self.hits.values()))
-        return {"nodes": list(self.hits), "site": first.site, "hits": msgspec.to_builtins(self.hits)}
+    async def _kill(self, names: Sequence[str]) -> None:
+        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")

@@ -12,8 +12,8 @@ from typing import Any, Literal, get_args
 
 from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
-from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, choose_hold_ms
+from kingslayer.nemesis.family import Family, log_uniform
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, AtPoint, PointParams, choose_during, choose_hold_ms
 from kingslayer.nemesis.targets import pick
 from kingslayer.protocols import Cluster
 
@@ -29,6 +29,11 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
 
     action: Action
 
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.during == "start":
+            raise ValueError("during cannot be start: only a running server is traced")
+
     def watched(self) -> str:
         return f"^{re.escape(self.site)}$" if self.site else self.pattern
 
@@ -36,7 +41,9 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
 def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
     """Choose the servers and the action."""
     target, action = pick(random, nodes), random.choice(get_args(Action))
-    return FunctionPointParams(*target, action=action, hold_ms=choose_hold_ms(random, action))
+    hold_ms, nth = choose_hold_ms(random, action), int(log_uniform(random, 1, 100, 2))
+    during = choose_during(random, {"work": 4, "compact": 1, "defragment": 1, "snapshot": 1})
+    return FunctionPointParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
 
 
 def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
@@ -66,7 +73,7 @@ FAMILY = Family(
     params=FunctionPointParams,
     choose=choose,
     build=build,
-    effects=(Effect.RESTARTS,),
+    effects=(Effect.RESTARTS, Effect.COMPACTS),
     holds=("servers",),
     why_not_in_all=WHY_NOT_IN_ALL,
     uses=("function_points",),
