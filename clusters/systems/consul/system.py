@@ -27,6 +27,7 @@ _CONFIGURATION: Final = {
     "data_dir": "data",
     "performance": {"raft_multiplier": 1},  # the value that Consul's documentation recommends for production
     "session_ttl_min": "500ms",  # the default refuses a time to live below ten seconds
+    "limits": {"http_max_conns_per_client": 0},  # all clients have one address, and by default only 200 get in
     "ports": {"dns": -1, "serf_wan": -1},
     "disable_update_check": True,
     "disable_host_node_id": True,

@@ -63,3 +63,8 @@ def test_a_term_that_changes_all_the_time_is_no_answer(monkeypatch: pytest.Monke
     answering(monkeypatch, *(said("Candidate", term) for term in range(10)))
     with pytest.raises(OSError, match="changed at each"):
         asyncio.run(Consul().status(Node()))  # type: ignore[arg-type]
+
+
+def test_any_number_of_clients_gets_in() -> None:
+    """With Consul's own limit, the clients past the 200th never succeed, and a correct server looks stuck."""
+    assert system._CONFIGURATION["limits"] == {"http_max_conns_per_client": 0}
