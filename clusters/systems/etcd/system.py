@@ -35,6 +35,8 @@ _SURROUNDINGS: Final = (
     "out of memory|newosproc|address already in use|error validating peerURLs"
 )
 """Errors that end a server without being its fault. The last one: the members changed while it was starting."""
+_LOGGED: Final = "failed to |cannot "
+"""How the logger's panics with an error begin. Go repeats them without that error, so only their JSON line counts."""
 
 _ROLES: Final = {
     "StateLeader": "leader",
@@ -103,7 +105,7 @@ class Etcd(MemberChanges, UpgradeSystem):
     port = CLIENT_PORT
     extra = "etcd"
     log_patterns: ClassVar = {
-        "panic": rf'^(?!.*({_SURROUNDINGS}))(panic: |fatal error: |.*"level":"(panic|dpanic)")',
+        "panic": rf'^(?!.*({_SURROUNDINGS}))(panic: (?!{_LOGGED})|fatal error: |.*"level":"(panic|dpanic)")',
         "fatal error": rf'^(?!.*({_SURROUNDINGS})).*"level":"fatal"',
         "corruption": r'"alarm":"CORRUPT"|"msg":"found (data inconsistency with peers|hash mismatch)',
     }

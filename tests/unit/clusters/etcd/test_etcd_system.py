@@ -60,6 +60,8 @@ def test_grpc_is_loaded_only_by_who_talks_to_etcd() -> None:
     ("line", "found"),
     [
         ("panic: runtime error: index out of range", "panic"),
+        ('{"level":"panic","msg":"failed to save snapshot","error":"wal: crc mismatch"}', "panic"),
+        ("panic: failed to save snapshot", None),
         ("fatal error: concurrent map writes", "panic"),
         ('{"level":"panic","ts":"…","caller":"mvcc/kvstore.go:1","msg":"failed to put a key"}', "panic"),
         ('{"level":"fatal","ts":"…","msg":"failed to purge wal file"}', "fatal error"),
