@@ -354,12 +354,15 @@ def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:
 
     Raises:
         NotInOrder: two lines contradict that.
+        HistoryError: one of them is too large.
     """
     for line, (before, after) in enumerate(pairwise(events), 2):
         if after.index <= before.index or after.time < before.time:
             what = "index" if after.index <= before.index else "time"
             message = f"{path}:{line}: the {what} is {getattr(after, what)}, after {getattr(before, what)}"
             raise NotInOrder(message, "was the file edited, or joined from several files?")
+    if any(max(abs(op.index), abs(op.time)) >= 2**63 for op in (*events[:1], *events[-1:])):
+        raise HistoryError(f"{path}: an index or a time does not fit into 64 bits", "count them from 0")
     return events
 
 
