@@ -1,7 +1,5 @@
 """The elector of `kubernetes`, the official client, when the link of its leader goes silent."""
 
-from functools import partial
-
 import pytest
 from kubernetes import config
 from kubernetes.leaderelection import electionconfig, leaderelection
@@ -23,4 +21,4 @@ class Elector:
 def test_one_leader(kube_apiserver):
     """A leader that cannot renew its lease stops before another one starts."""
     run = {"server": kube_apiserver.address, "faults": "silence", "count": 2, "processes": True, "time_limit": 13}
-    Workers(partial(Elector, kube_apiserver), timeout=4, deadline=2, **run).check_leader()
+    Workers(lambda *args: Elector(kube_apiserver, *args), timeout=4, deadline=2, **run).check_leader()
