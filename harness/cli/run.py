@@ -54,11 +54,14 @@ def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
     from kingslayer.harness.cluster.configure import configure
     from kingslayer.harness.cluster.registry import default_system
+    from kingslayer.nemesis.schedule.run_plan import check_points
 
     values = _values(flags)
     values.setdefault("nemesis", () if values["schedule"] else ("common",))
     values["options"] |= {"reads": flags["reads"]} if flags["reads"] else {}
-    return configure(default_system() if system is None else system, values)
+    config = configure(default_system() if system is None else system, values)
+    check_points(config)
+    return config
 
 
 def _values(flags: Mapping[str, Any]) -> dict[str, Any]:

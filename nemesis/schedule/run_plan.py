@@ -26,6 +26,7 @@ GROUPS: Final[Mapping[str, Collection[str]]] = {
     CONNECTIONS: tuple(name for name, each in FAMILIES.items() if each.needs_relays),
 }
 """Names that stand for several families in --nemesis. But for CONNECTIONS, they leave out what a run cannot have."""
+AT_POINTS: Final = tuple(name for name, each in FAMILIES.items() if issubclass(each.params, PointParams))
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
@@ -69,14 +70,21 @@ def plan_run(config: RunConfig, missing: Collection[str] = ()) -> Schedule:
     return _limited(schedule, config) if config.points else schedule
 
 
+def check_points(config: RunConfig) -> None:
+    """Check that --points is of use in a single run. Among many runs, some may have no fault at points.
+
+    Raises:
+        UsageError: it is not.
+    """
+    if config.points and {*config.nemesis, *families_of(plan_run(config))}.isdisjoint(AT_POINTS):
+        raise UsageError("--points needs a fault at points", f"add {' or '.join(AT_POINTS)} to --nemesis")
+
+
 def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
     """Give the pattern of --points to the faults at points that have neither a site nor a pattern."""
-    at_points = {name for name, each in FAMILIES.items() if issubclass(each.params, PointParams)}
-    if at_points.isdisjoint((*config.nemesis, *families_of(schedule))):
-        raise UsageError("--points needs a fault at points", f"add {' or '.join(sorted(at_points))} to --nemesis")
     steps = list(schedule.steps)
     for at, step in enumerate(steps):
-        if step.kind in at_points and not step.params.keys() & {"site", "pattern"}:
+        if step.kind in AT_POINTS and not step.params.keys() & {"site", "pattern"}:
             steps[at] = replace(step, params=step.params | {"pattern": config.points})
             file.check(steps[at], config.node_names())
     return Schedule(tuple(steps))

@@ -15,7 +15,7 @@ from kingslayer.errors import UsageError
 from kingslayer.history import FaultWindow
 from kingslayer.nemesis import family, parts_for
 from kingslayer.nemesis.points import Stage, stages
-from kingslayer.nemesis.schedule.run_plan import plan_run
+from kingslayer.nemesis.schedule.run_plan import check_points, plan_run
 from kingslayer.parts import Site
 from kingslayer.reports.faults import fault_text
 
@@ -73,7 +73,8 @@ def test_the_option_points_is_the_pattern_of_faults_at_points():
         assert step.params == before.params | ({} if step.kind == "kill" else {"pattern": "raft"})
     for wrong, said in (({"nemesis": ("kill",)}, "needs a fault at points"), ({"points": "("}, "no regular expr")):
         with pytest.raises(UsageError, match=said):
-            plan_run(replace(config, **wrong))
+            check_points(replace(config, **wrong))
+    assert not plan_run(replace(config, nemesis=())).steps  # as `shrink` tries it
 
 
 def test_a_kernel_without_user_notification_is_refused(monkeypatch):
