@@ -45,22 +45,21 @@ def client(port: int, limit_s: float) -> list[float]:
 
 
 def figures(ports: list[int], limit_s: float) -> tuple[float, float, float]:
-    """Return the median and the 99th percentile of one client, and the requests a second of all."""
-    alone = client(ports[0], limit_s)
-    began_s = time.perf_counter()
+    """Return the median of one client, the requests a second of all, and the processor time of each in this process."""
+    median_ms = statistics.median(client(ports[0], limit_s))
+    began_s, used_s = time.perf_counter(), time.process_time()
     with ThreadPoolExecutor(len(ports)) as threads:
         count = sum(map(len, threads.map(client, ports, [limit_s] * len(ports))))
-    return statistics.median(alone), statistics.quantiles(alone, n=100)[-1], count / (time.perf_counter() - began_s)
+    return median_ms, count / (time.perf_counter() - began_s), 1e6 * (time.process_time() - used_s) / count
 
 
 async def measure(port: int, rounds: int, limit_s: float) -> None:
     """Print the medians of all rounds."""
     async with linked({f"w{number}": Way([("127.0.0.1", port)]) for number in range(CLIENTS)}) as links:
         for name, ports in (("direct", [port] * CLIENTS), ("relay", [link.port for link in links.values()])):
-            median, slow, rate = map(
-                statistics.median, zip(*(figures(ports, limit_s) for _ in range(rounds)), strict=True)
-            )
-            print(f"{name:6}  median {median:.3f} ms, 99 % {slow:.3f} ms; {CLIENTS} clients: {rate:,.0f} a second")
+            found = [figures(ports, limit_s) for _ in range(rounds)]
+            median_ms, rate, used_us = map(statistics.median, zip(*found, strict=True))
+            print(f"{name:6}  {median_ms:.3f} ms; {CLIENTS} clients: {rate:,.0f} a second, {used_us:.0f} µs of CPU")
 
 
 def main(rounds: int = 5, limit_s: float = 1.0) -> None:
