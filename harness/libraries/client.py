@@ -95,7 +95,7 @@ class FunctionClient:
         finally:
             self._seat.leave(worker)
 
-    async def invoke(self, call: Call) -> str | int | None:
+    async def invoke(self, call: Call) -> str | dict[str, int] | None:
         """Do one call. Return the task for a claim, and the term for the question whether an elector leads."""
         if self._worker is None or (isinstance(self._worker, Process) and self._worker.has_ended):
             if not self._seat.is_hit:
@@ -115,7 +115,7 @@ class FunctionClient:
                 if self._board.has_record_lock is None:
                     self._board.has_record_lock = isinstance(self._worker, Instance) and _has_record_lock()
             case "lead" if CAMPAIGN in self._shared.methods:
-                return await self._term()
+                return {"term": await self._term()}
             case "lead":
                 if (leader := await self._call("leader")) != self._name:
                     raise Definite("not the leader", leader)

@@ -28,8 +28,9 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def tested_timeout_s(self) -> float | None:
-        """The timeout, if the run is long enough to let holds expire."""
-        return self.timeout if self.timeout and TIMEOUTS_MIN * self.timeout <= self.time_limit else None
+        """The timeout, if the run is long enough to let holds expire. A run of electors always waits for that."""
+        is_long_enough = self.deadline is not None or TIMEOUTS_MIN * (self.timeout or 0) <= self.time_limit
+        return self.timeout if is_long_enough else None
 
     @property
     def wait_s(self) -> float:

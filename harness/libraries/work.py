@@ -189,6 +189,8 @@ class Work:
                 since_s = None
                 continue
             self._believed_s[seat] = self.now_s()
+            if len(self._believed_s) == 1:  # the others wait for as long as the first term lasts
+                self._progress_s = self.now_s()
             if since_s is None:
                 since_s, is_last = self.now_s(), self._granted(seat, least=0)
             if self._may_go(seat, since_s):
@@ -196,9 +198,9 @@ class Work:
                     yield Call("resign")
                 if not self._is_handed_over:
                     yield Call("die")
+                since_s, self._progress_s = None, self.now_s()
                 if is_last:
                     return
-                since_s, self._progress_s = None, self.now_s()
 
     def _may_go(self, seat: str, since_s: float) -> bool:
         """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""
@@ -206,7 +208,7 @@ class Work:
         overlap_s = (self.promises.deadline or 0) + OVERLAP_S
         if any(other != seat and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
-        if not self._running():
+        if not self._running() and len(self._believed_s) > 1:  # the first leader must show that it renews
             return now_s - since_s > OVERLAP_S / 2
         return min(now_s - since_s, self.next_fault_s() - now_s) > 1.5 * timeout_s + OVERLAP_S / 2
 
@@ -221,7 +223,7 @@ class Work:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
         is_last = not self._running() and self._grants >= least
-        self._is_handed_over |= is_last and seat != self.board.holder
+        self._is_handed_over |= is_last and self.board.holder not in (None, seat)
         self.board.holder, self.board.is_free, self._progress_s = seat, False, self.now_s()
         return is_last
 
