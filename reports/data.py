@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from kingslayer.config import RunConfig, RunRecord
 from kingslayer.effects import Effect
 from kingslayer.history import FaultWindow, History
-from kingslayer.op import INITIAL
+from kingslayer.op import CLIENT, INITIAL
 from kingslayer.reports import text, words
 from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.clocks import Offsets, offsets
@@ -191,7 +191,7 @@ def _subtitle(record: RunRecord | None, history: History) -> str:
     options = (f"{name}={value}" for name, value in config.options.items())
     system = words.cut(" ".join([config.system, config.version, *options]).strip(), 200)
     backend = f" on {config.backend}" if config.backend else ""
-    nodes = words.amount(len(record.nodes) or config.nodes, vocabulary(history).place)
+    nodes = words.amount(len(record.nodes.keys() - {CLIENT}) or config.nodes, vocabulary(history).place)
     return f"{system} · {nodes}{backend} · workload {config.workload} · seed {config.seed} · started {_when(record)}"
 
 
@@ -281,7 +281,7 @@ def _arguments(record: RunRecord) -> list[tuple[str, str]]:
     return [
         ("library", config.system),
         ("check", config.workload),
-        ("workers", f"{len(record.nodes)} {config.backend}".strip()),
+        ("workers", f"{len(record.nodes.keys() - {CLIENT})} {config.backend}".strip()),
         *((name.replace("_", " "), words.plain(value) or "none") for name, value in record.settings.items()),
         ("faults", ", ".join(config.nemesis) or "none"),
         ("seed", str(config.seed)),
