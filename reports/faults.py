@@ -63,6 +63,7 @@ def params_text(fault: FaultWindow) -> str:
         head.append(f"of {_TARGETS.get(str(params['target']), words.plain(params['target']))}")
     unheard = fault.links("unheard")
     where = _links(unheard) if unheard else words.plain(params.get("nodes"))
+    where = "" if fault.kind.endswith(f"-{where}") else where  # kill-server says what it hits
     parts = [": ".join(part for part in (" ".join(head), where) if part), _moment(params)]
     parts += [f"{name.replace('_', ' ')} {words.plain(item)}" for name, item in params.items() if name not in _TOLD]
     parts += _skew(params)

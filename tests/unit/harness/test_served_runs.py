@@ -18,6 +18,7 @@ import pytest
 from kingslayer import ClusterError, ContractError, Server, UsageError, Workers
 from kingslayer.clusters.agent.processes import thread_states
 from kingslayer.config import RunConfig
+from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.batch.shrink.cases import fewer_workers
@@ -82,8 +83,8 @@ def test_a_found_anomaly_becomes_a_test():
     case, _, kind, _ = shrinking._read(Path("store/latest"), "", print)
     small = next(fewer_workers(case))
     assert (str(small), small.steps[0].params["nodes"]) == ("reset (all) at 0 s; 2 workers, 2 s", ["w1", "w2"])
-    with shrinking.Pool(shrinking.LocalWorkers(None, 1)) as pool:
-        (summary,) = shrinking._Trials(pool, kind, 1, 0)._run(small, [1])
+    with Place(1).pool(None, print) as pool:
+        (summary,) = shrinking._Trials(pool, kind, Place(1), 0)._run(small, [1])
     assert ([each.kind for each in summary.faults], summary.anomalies[0].kind) == (["reset"], kind)
     test = shrinking._write(Path("regressions"), small, kind, shrinking.Rate(1000, 1000), [])
     call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
