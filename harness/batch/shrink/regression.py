@@ -9,10 +9,11 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.config import OPTIONS, RunConfig, pytest_words
 from kingslayer.harness.batch.reruns import python_arguments
 from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.cluster.registry import SIMULATED, SYSTEMS, is_simulated
+from kingslayer.harness.cluster.registry import SIMULATED, is_simulated
 from kingslayer.harness.libraries.variation import VARIATION, Variation
 from kingslayer.quoting import command_line, python_docstring, python_literal
 

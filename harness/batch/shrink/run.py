@@ -148,8 +148,6 @@ def shrink(
 
 
 def _check_possible(config: RunConfig, place: Place) -> None:
-    if config.is_of_library and place.scheduler:
-        raise UsageError("the test of a library runs only on this machine", "remove --scheduler")
     if config.is_of_library:
         python_arguments(config)
     else:
