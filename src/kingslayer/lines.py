@@ -295,7 +295,7 @@ def _raise_malformed(data: bytes, start: int, path: Path) -> None:
     first = data.count(b"\n", 0, start) + 1
     for number, line in enumerate(data[start:].split(b"\n"), first):
         try:
-            if line.strip():
+            if line.strip(b" \t\r"):  # the blanks of JSON; a form feed is none
                 _DECODER.decode(line)
         except _MALFORMED as error:
             message = f"{path}:{number}: not an event of a history: {error}"

@@ -88,3 +88,10 @@ def test_an_index_or_a_time_beyond_64_bits_is_refused(folder, numbers):
     (folder / "large.jsonl").write_text(f'{{{numbers},"process":0,"type":"invoke","f":"write","value":1}}\n')
     with pytest.raises(HistoryError, match=r"large\.jsonl"):
         load(folder / "large.jsonl")
+
+
+def test_a_line_with_a_form_feed_is_no_crash(folder):
+    """Python takes it for a blank, and JSON does not."""
+    event = '{"index":0,"time":1,"process":0,"type":"invoke","f":"write","value":1}\n'
+    (folder / "paged.jsonl").write_text(f"{event}\f\n")
+    assert len(load(folder / "paged.jsonl").history.events) == 1
