@@ -1,4 +1,4 @@
-"""The application that Dramatiq's workers load. A silent worker counts as dead after a second, and not a minute."""
+"""The application that Dramatiq's workers load. A silent worker counts as dead after seconds, and not a minute."""
 
 import os
 
@@ -8,5 +8,6 @@ from dramatiq.brokers.redis import RedisBroker
 from kingslayer import run_job
 
 url = f"redis://{os.environ['KINGSLAYER_SERVER']}"
-dramatiq.set_broker(RedisBroker(url=url, heartbeat_timeout=1000, maintenance_chance=1_000_000))
+timeout_ms = int(os.environ.get("HEARTBEAT_MS", "1000"))
+dramatiq.set_broker(RedisBroker(url=url, heartbeat_timeout=timeout_ms, maintenance_chance=1_000_000))
 dramatiq.actor(run_job)

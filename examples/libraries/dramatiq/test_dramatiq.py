@@ -33,8 +33,7 @@ def test_a_paused_worker_goes_on(redis_address):
 
 
 @pytest.mark.finds("lost job")
-def test_a_lost_answer_strands_a_message(redis_address):
+def test_a_lost_answer_strands_a_message(redis_address, monkeypatch):
     """Redis keeps the message for a worker that does not know of it, for as long as that worker lives."""
-    queue(server=redis_address, faults="lose-answer", interval=1, time_limit=60, longest_job=0.05).check(
-        "at least once"
-    )
+    monkeypatch.setenv("HEARTBEAT_MS", "8000")  # or a worker would count as dead while it connects again
+    queue(server=redis_address, faults="lose-answer", time_limit=30, longest_job=0.05).check("at least once")
