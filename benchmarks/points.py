@@ -1,6 +1,6 @@
 """Measure the processor time that faults at points cost while they wait.
 
-    python -m benchmarks.points
+    python -m benchmarks.points [NODES]
 
 etcd in network namespaces serves the default load of a run: 20 clients, 500 operations a second, half of them writes.
 For crash-point, the agent sees every call. For function-point, it traces every second period of 1.5 s, with a
@@ -13,6 +13,7 @@ import asyncio
 import itertools
 import os
 import statistics
+import sys
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -78,7 +79,7 @@ async def cost_us(session: Session, config: RunConfig, parts: list[str], operati
         return servers, agents
 
 
-def main(nodes: int = 3, rounds: int = 5, operations: int = 4500) -> None:
+def main(nodes: int = 3, rounds: int = 3, operations: int = 4500) -> None:
     """Print the figures. Entering the namespace cuts this process off from the network."""
     config = RunConfig(system="etcd", backend="netns", nodes=nodes)
     session = Session.open(config, Quiet())
@@ -93,4 +94,4 @@ def main(nodes: int = 3, rounds: int = 5, operations: int = 4500) -> None:
 
 
 if __name__ == "__main__":
-    main()
+    main(*map(int, sys.argv[1:]))

@@ -78,7 +78,8 @@ COORDINATOR: Final = Target(
     30,
     """Whole runs do not find nine bugs of the [coordinator](coordinator.md). Five have "0 of 5" here. The others,
 `learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back`, need a change of the voters
-during another fault, and kingslayer keeps those apart. `tests/simulation/` shows all nine.""",
+during another fault, and kingslayer keeps those apart. `tests/simulation/` shows all nine. With the crash points of
+`--nemesis tests/attacks/voter-dies.toml --rate 50`, 3 of 5 runs find `vote-not-kept`.""",
     {
         "vote-not-kept": ("register", "power,kill"),
         "vote-forgotten": ("register", "partition,pause"),
