@@ -151,9 +151,9 @@ def _workload(config: RunConfig) -> workloads.Workload:
 
 
 def _check_rate(config: RunConfig) -> None:
-    """Refuse a run that asks for fewer operations than a verdict needs. With a schedule it may replay an anomaly."""
-    if config.rate and not config.schedule and (count := config.rate * config.time_limit_s) < OK_MIN:
-        what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives {amount(int(count), 'operation')}"
+    """Refuse a run without operations. A few may be enough for a verdict, together with the final reads."""
+    if config.rate and not config.schedule and config.rate * config.time_limit_s < 1:
+        what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives no operation"
         raise UsageError(f"{what}, and a verdict needs {OK_MIN}", "raise --rate or --time-limit")
 
 

@@ -179,8 +179,8 @@ def test_a_verdict_does_not_wait_for_its_report(
 
 def test_a_rate_that_is_too_low_for_a_verdict_is_refused(tmp_path: Path) -> None:
     """Nothing is started or stored."""
-    with pytest.raises(UsageError, match="gives 5 operations, and a verdict needs 10"):
-        run(config(time_limit_s=10, rate=0.5), tmp_path, Silent())
+    with pytest.raises(UsageError, match="gives no operation, and a verdict needs 10"):
+        run(config(time_limit_s=10, rate=0.05), tmp_path, Silent())
     assert not any(tmp_path.iterdir())
 
 
