@@ -14,10 +14,10 @@ APART := --ignore tests/integration --ignore tests/pages/test_browser.py
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup demo test slow integration long libraries coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs coordinator matrix skews lock clean
+.PHONY: help setup demo test slow integration long libraries coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
-	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 # Where etcd cannot be fetched, the demo tests the coordinator, which needs neither packages nor images.
 demo: $(BIN)/kingslayer  ## five real etcd nodes, 30 s of faults, a verdict and a report
@@ -113,6 +113,9 @@ attacks: .venv/.kernels  ## 200 runs with odd settings, which must accuse nobody
 
 bugs: .venv/.kernels  ## how soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted)
 	$(BIN)/python -m tests.attacks.bugs
+
+known-bugs: .venv/.kernels  ## which published bugs of released systems a hunt finds (3 hours; it resumes; ROWS=etcd-14370 MINUTES=5 SCHEDULER=…)
+	$(BIN)/python -m tests.attacks.known_bugs $(ROWS) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SCHEDULER),--scheduler $(SCHEDULER))
 
 # Each valid run leaves a file, so the next call goes on where the last one stopped. `make -k -j 4` does four at a time.
 SEEDS ?= 50

@@ -1,0 +1,74 @@
+"""The rows of bugs.toml, and the test whether an anomaly fits the cause of a row's bug."""
+
+import re
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from kingslayer.errors import HistoryError
+from kingslayer.harness.batch.night.published import explanation
+from kingslayer.harness.batch.night.signs import Signs, has_tag, tags_before
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.settings_files import read_toml
+
+
+class Fits(Signs, frozen=True, kw_only=True):
+    """More signs of a cause.
+
+    Attributes:
+        nodes: the cluster has one of these sizes.
+        without: no fault with such a tag began before the anomaly.
+        log: a regular expression that the log of some node contains.
+    """
+
+    nodes: tuple[int, ...] = ()
+    without: str = ""
+    log: str = ""
+
+    def are_in(self, outcome):
+        """Say whether a run has an anomaly with all signs, which no other published finding explains."""
+        config, summary = outcome.config, outcome.summary
+        if not (summary.anomalies and summary.store) or config.nodes not in (self.nodes or (config.nodes,)):
+            return False
+        with suppress(HistoryError):  # somebody has removed the run
+            folder = RunFolder(Path(summary.store))
+            history = folder.history()
+            fitting = (each for each in summary.anomalies if self.fit(each, config, history))
+            fitting = (each for each in fitting if not explanation(each, config, history))
+            if any(not has_tag(self.without, tags_before(each, history)) for each in fitting):
+                logs = (text for of_node in folder.logs().values() for text in of_node.values())
+                return not self.log or any(re.search(self.log, text) for text in logs)
+        return False
+
+
+class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A published bug.
+
+    Attributes:
+        name: the project, and the number of its issue or pull request.
+        system: as `kingslayer hunt` takes it. A row has this, a `library`, or neither if nothing can test it.
+        options, path: what the system needs: options under which it makes the promise, and folders with its modules.
+        library: the name of a package. Its examples in examples/libraries are the search.
+        bad, fixed: the versions.
+        trigger: what makes the bug show.
+        fits: the signs of its cause. For a library, only `says` counts.
+        missing: what the search probably lacks to find it.
+    """
+
+    name: str
+    upstream: str
+    system: str = ""
+    options: dict[str, str] = {}
+    path: tuple[str, ...] = ()
+    library: str = ""
+    bad: str
+    fixed: str
+    trigger: str
+    fits: Fits
+    missing: str = ""
+
+
+def read_rows():
+    """Return all rows."""
+    return read_toml(Path(__file__).with_name("bugs.toml"), dict[str, list[Row]])["bug"]

@@ -1,0 +1,90 @@
+"""The general search on one version of a system. It knows no row, so all rows of that version share it."""
+
+import asyncio
+import itertools
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.search import search
+from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.night.run import journaled
+from kingslayer.harness.batch.place import Place
+from kingslayer.harness.cluster.registry import system_of
+from kingslayer.harness.run.store import SCHEDULE
+from kingslayer.quoting import file_name
+
+REPLAYS = 3
+
+
+def minutes_of(outcomes):
+    """Return the processor time of runs."""
+    return sum(each.processor_s for each in outcomes) / 60
+
+
+def first_fit(row, outcomes):
+    """Return the runs up to the first one that shows the bug of a row; empty if none does."""
+    return next((outcomes[: at + 1] for at, each in enumerate(outcomes) if row.fits.are_in(each)), [])
+
+
+class Searches(NamedTuple):
+    """Does runs, and keeps them. No journal is ever finished, so each call goes on where the last one stopped."""
+
+    store: Path
+    place: Place
+    backend: str
+    seed: int
+
+    def search(self, row, version, minutes, is_enough=lambda outcome: False):
+        """Return the runs on a version, after adding more until they took `minutes` of processor time.
+
+        Args:
+            is_enough: gets each run, old or new, and says whether no more are needed.
+
+        Raises:
+            HarnessError: the version cannot be installed, or does not run.
+            KeyboardInterrupt: a signal came.
+        """
+        hunt = Hunt(f"{row.system}:{version}", values={"backend": self.backend, "options": row.options})
+        with self._journal(hunt.system, hunt) as (store, journal):
+            is_done = any(map(is_enough, journal.outcomes))
+
+            def is_over():
+                return is_done or minutes_of(journal.outcomes) >= minutes
+
+            if not is_over():
+                chooser = Chooser(hunt, self.place)
+                if not self.place.scheduler:
+                    asyncio.run(system_of(chooser.base).install())
+                with self._pool(store) as pool:
+                    for outcome in search(chooser, pool, journal, is_over):
+                        is_done = is_enough(outcome) or is_done
+                        print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
+            return journal.outcomes
+
+    def replay(self, row, found):
+        """Return REPLAYS runs of the fixed version, with the settings and the faults of the run that found the bug."""
+        schedule = str(Path(found.summary.store, SCHEDULE))
+        config = replace(found.config, version=row.fixed, nemesis=(), schedule=schedule)
+        with self._journal(f"{row.name} replays", config) as (store, journal):
+            if left := max(0, REPLAYS - len(journal.outcomes)):
+                with self._pool(store) as pool:
+                    for outcome in journaled(pool, journal, itertools.repeat(config, left), lambda each: each):
+                        print(f"   replay  {outcome.line()[:200]}", flush=True)
+            return journal.outcomes
+
+    @contextmanager
+    def _journal(self, name, plan):
+        store = self.store / f"seed-{self.seed}" / file_name(name)
+        with open_journal(store, plan, self.seed) as journal:
+            yield store, journal
+
+    @contextmanager
+    def _pool(self, store):
+        with self.place.pool(store, print) as pool:
+            yield pool
+            if pool.is_stopped:
+                raise KeyboardInterrupt

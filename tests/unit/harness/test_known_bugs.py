@@ -1,0 +1,80 @@
+"""The search for published bugs: its table, the test of a cause, and its results for a bug of the system memory."""
+
+import re
+import tomllib
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer import workloads
+from kingslayer.config import RunConfig
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import Place
+from kingslayer.harness.cluster import session
+from kingslayer.verdict import Summary
+from tests.attacks.known_bugs.__main__ import of_runs
+from tests.attacks.known_bugs.rows import Fits, Row, read_rows
+from tests.attacks.known_bugs.searches import Searches
+from tests.source import ROOT
+
+ROW = Row(name="it", upstream="", system="memory", bad="1", fixed="1", trigger="", fits=Fits(kinds=("stale read",)))
+
+
+@pytest.fixture(scope="module")
+def stale(tmp_path_factory):
+    """A run on three nodes with stale reads during a partition."""
+    usual = {"nodes": 3, "time_limit_s": 1, "rate": 200, "options": {"bug": "stale-reads"}}
+    config = RunConfig(system="memory", nemesis=("partition",), **usual)
+    summary = session.run(config, tmp_path_factory.mktemp("store"), has_report=False).summary
+    return Outcome(config, summary, processor_s=30)
+
+
+def test_the_rows_name_what_exists():
+    """A misspelt name would make a row fit nothing. The findings name each row."""
+    kinds = {kind for topic in tomllib.loads((ROOT / "reports/kinds.toml").read_text()).values() for kind in topic}
+    page = (ROOT / "docs/findings.md").read_text().partition("make known-bugs")[2]
+    for row in read_rows():
+        fits = row.fits
+        assert fits != Fits()
+        assert {*fits.kinds} <= kinds
+        assert {*fits.workloads} <= {*workloads.WORKLOADS}
+        assert all(map(re.compile, (fits.says, fits.without, fits.log, *fits.after)))
+        assert row.name.rpartition("-")[2] in page
+
+
+@pytest.mark.parametrize(
+    ("signs", "fits"),
+    [
+        ({"kinds": ("stale read",), "nodes": (3,), "after": ("cuts-links",), "without": "restarts"}, True),
+        ({"kinds": ("divergence",)}, False),
+        ({"nodes": (1,)}, False),
+        ({"after": ("cuts-links", "restarts")}, False),
+        ({"after": ("cuts-links",), "without": "partition"}, False),
+        ({"says": "panic"}, False),
+        ({"log": "panic"}, False),
+    ],
+)
+def test_an_anomaly_counts_only_with_every_sign(stale, signs, fits):
+    """Another anomaly of the bad version is not the row's bug."""
+    assert Fits(**signs).are_in(stale) == fits
+
+
+def test_a_result_says_how_much_was_searched(stale):
+    """The time ends with the first run that fits. Runs that could not be judged make no version clean."""
+    valid, error = (replace(stale, summary=Summary(verdict=verdict)) for verdict in ("valid", "error"))
+    results = [of_runs(ROW, runs, ("found", "clean")) for runs in ([valid, stale, stale], [valid, error], [error], [])]
+    assert [*map(str, results)] == ["found after 1.0 min", "clean in 1.0 min", "not run", "not run"]
+
+
+def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
+    """It ends with its processor time, or when it has found enough."""
+    monkeypatch.setattr(
+        "kingslayer.harness.batch.local_workers.LocalWorkers.run", lambda _, config: replace(stale, config=config)
+    )
+    searches = Searches(tmp_path, Place(1), "simulated", 0)
+
+    def seeds(*limits):
+        return [each.config.seed for each in searches.search(ROW, "1", *limits)]
+
+    assert [seeds(0), seeds(1), seeds(1.5)] == [[], [0, 1], [0, 1, 2]]
+    assert seeds(99, lambda outcome: outcome.config.seed == 4) == [0, 1, 2, 3, 4]
