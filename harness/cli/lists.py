@@ -74,8 +74,8 @@ def nemeses() -> None:
 
 def _print(name: str, summary: str, traits: Mapping[str, Collection[str]]) -> None:
     """Print a name with its summary, and below it the traits that it has."""
-    texts = [f"{name:14}{summary}", *(f"{'':14}{key}: {', '.join(it)}" for key, it in traits.items() if it)]
-    output.lines(output.wrapped(text, sys.stdout, 16) for text in texts)
+    texts = [f"{name:14} {summary}", *(f"{'':15}{key}: {', '.join(it)}" for key, it in traits.items() if it)]
+    output.lines(output.wrapped(text, sys.stdout, 17) for text in texts)
 
 
 def parameters_of(params: type) -> dict[str, str]:
