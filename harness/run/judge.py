@@ -149,7 +149,7 @@ def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
 
 def _problems(history: History, end: Op | None) -> list[str]:
     """Return why the history of a run cannot be judged."""
-    cut_off = _cut_off(history) if _is_whole(end) else []
+    cut_off = [*_cut_off(history), *_no_point(history)] if _is_whole(end) else []
     known = [*_unverified(history), *_changed(history), *_lost(history), *_without_status(history)]
     return [*known, *interference(history), *cut_off]
 
@@ -188,6 +188,18 @@ def _unverified(history: History) -> list[str]:
         for fault in history.faults
         if fault.error is not None
     ]
+
+
+def _no_point(history: History) -> list[str]:
+    """Return a problem if the only faults were to strike at points, and none did."""
+    planned = {each.kind for each in history.missed} | {each.kind for each in history.faults}
+    if not planned or any(each.params.get("hits") != {} for each in history.faults):
+        return []
+    from kingslayer.nemesis.schedule.run_plan import AT_POINTS  # the check of a file need not load the faults
+
+    if planned.isdisjoint(AT_POINTS):
+        return []
+    return ["no fault reached its point; sites.json in the run's folder lists the sites that the servers visited"]
 
 
 def stall_remarks(history: History) -> list[str]:

@@ -264,6 +264,17 @@ def test_the_longest_stall_is_a_remark() -> None:
     assert several.startswith("n1 stalled for 2.00 s at 3.00 s, and there were 2 shorter stalls. Was")
 
 
+def test_a_run_in_which_no_point_was_reached_is_no_evidence() -> None:
+    """Its pattern may match nothing."""
+    events = list(history().events)
+    for kind, error in (("invoke", None), ("fail", "n1 did not reach a site")):
+        events.append(
+            Op(len(events), len(events), NEMESIS, kind, "inject", key=0, value={"kind": "crash-point"}, error=error)
+        )
+    summary = judge(History(events), [VALID])
+    assert (summary.verdict, summary.error.partition(";")[0]) == ("error", "no fault reached its point")
+
+
 def test_a_fault_that_did_not_come_is_a_remark() -> None:
     """It makes a run neither an error nor does it count as a fault; a reader is told why it did not come."""
     events = list(history().events)
