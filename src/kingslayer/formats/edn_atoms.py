@@ -158,7 +158,7 @@ def _string(word: str, offset: int) -> str:
         escape = match[1]
         if len(escape) == 5:
             return chr(int(escape[1:], 16))
-        if escape[0].isdecimal():
+        if escape[0] in "01234567":
             return chr(int(escape, 8))
         if escape not in ESCAPES:
             raise EdnError(offset + 1 + match.start(), f"\\{escape} is not an escape in a string")

@@ -95,3 +95,11 @@ def test_a_line_with_a_form_feed_is_no_crash(folder):
     event = '{"index":0,"time":1,"process":0,"type":"invoke","f":"write","value":1}\n'
     (folder / "paged.jsonl").write_text(f"{event}\f\n")
     assert len(load(folder / "paged.jsonl").history.events) == 1
+
+
+@pytest.mark.parametrize("digit", ["8", "\N{FULLWIDTH DIGIT ONE}"])
+def test_a_digit_that_is_not_octal_is_no_escape(folder, digit):
+    """The refusal names it."""
+    (folder / "escape.edn").write_text(f'{{:process 0, :type :invoke, :f :write, :value "\\{digit}"}}')
+    with pytest.raises(HistoryError, match="is not an escape"):
+        load(folder / "escape.edn")
