@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import secrets
 import shutil
 import signal
 import subprocess
@@ -13,7 +14,7 @@ import time
 from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from kingslayer.clusters.agent.processes import die_with
 from kingslayer.config import RunConfig
@@ -23,6 +24,7 @@ from kingslayer.harness.cluster import session
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.verdict import Summary
 
+_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 _CODE: Final = f"import sys; sys.path[:] = sys.argv[3:]; from {__name__} import serve; serve(*map(int, sys.argv[1:3]))"
 
 
@@ -73,34 +75,34 @@ class Warm:
 def serve(descriptor: int, parent_pid: int) -> None:
     """In the process: do runs for as long as somebody asks for them."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.default_int_handler)
+    scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
+
+    def end(*_: object) -> NoReturn:
+        signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # a parent that dies sends one for each of its threads
+        shutil.rmtree(scratch, ignore_errors=True)
+        os._exit(0)
+
+    for number in _SIGNALS:  # a run has handlers of its own. Around it, a KeyboardInterrupt could hang the event loop
+        signal.signal(number, end)
     connection = Connection(descriptor)
     with suppress(EOFError, OSError, KeyboardInterrupt):
         die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         while True:
             start_s = time.process_time()
-            connection.send((*_run(*connection.recv()), time.process_time() - start_s))
-    os._exit(0)  # now, or a signal could interrupt Python's own end, which prints a traceback
+            config, store = connection.recv()
+            connection.send((*_run(config, store, scratch), time.process_time() - start_s))
+    end()
 
 
-def _run(config: RunConfig, store: Path | None) -> tuple[Summary, bool]:
-    """Return the summary of a run, and whether it was refused."""
-    place = store or Path(tempfile.mkdtemp(prefix="kingslayer-"))
+def _run(config: RunConfig, store: Path | None, scratch: Path) -> tuple[Summary, bool]:
+    """Return the summary of a run, and whether it was refused. Without a store, `scratch` has its files."""
     try:
-        return session.run(config, place, Quiet(), has_report=store is not None).summary, False
+        if store is None:
+            scratch.mkdir(0o700)
+        return session.run(config, store or scratch, Quiet(), has_report=store is not None).summary, False
     except Exception as error:  # the replay line shows it in full
         why = str(error) if isinstance(error, HarnessError) else describe(error)
         return Summary(verdict="error", error=why, seed=config.seed), isinstance(error, UsageError)
     finally:
-        if store is None:
-            _remove(place)
-
-
-def _remove(folder: Path) -> None:
-    """Remove a folder, whatever signals come. A parent that dies sends one for each of its threads."""
-    while True:
-        with suppress(KeyboardInterrupt):
-            shutil.rmtree(folder, ignore_errors=True)
-            return
+        shutil.rmtree(scratch, ignore_errors=True)
