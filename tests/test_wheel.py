@@ -62,7 +62,13 @@ def package_files() -> set[str]:
     kernels = {str(path.relative_to(ROOT / "src")) for path in (ROOT / "src").glob("kingslayer/_kernels/*.pxd")}
     kernels |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("*/_kernels/*.pxd")}
     templates |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("harness/new_*/*")}
-    return code | {"kingslayer/reports/kinds.toml"} | DATA | templates | kernels
+    return (
+        code
+        | {"kingslayer/reports/kinds.toml", "kingslayer/harness/batch/night/published.toml"}
+        | DATA
+        | templates
+        | kernels
+    )
 
 
 def test_the_wheel_holds_one_package(built: Built) -> None:

@@ -233,7 +233,7 @@ def test_a_node_keeps_its_address(shell: Shell) -> None:
 
 
 ERRORS = [
-    (("add", "x", "--lease", "nan", "--on", "etcd://127.0.0.1:1"), 2, "a lease of nan s is impossible"),
+    (("add", "x", "--lease", "nan", "--on", "etcd://127.0.0.1:1"), 2, "nan is not a number"),
     (("work", "--can", "leader:x", "--", "true"), 2, "only the command of a leader"),
     (("add", "x"), 2, "no team is known on this machine"),
     (("--on", "here", "tasks"), 2, "'here' is no address of a team's service"),
