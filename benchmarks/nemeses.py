@@ -104,10 +104,10 @@ async def row(cluster: Cluster, each: Family, of_kind: Sequence[Mapping[str, Any
     return {phase: statistics.median(times) for phase, times in took.items()}
 
 
-async def keep_writing(cluster: Cluster) -> None:
+async def keep_writing(cluster: Cluster, done: asyncio.Event) -> None:
     """Write to each node in turn, and ignore errors: the fault damage needs files that change."""
     number = 0
-    while True:
+    while not done.is_set():  # a client that fails at the same moment may swallow a cancellation
         for node in cluster.nodes.values():
             number += 1
             register: Any = cluster.system.facets["register"](node, {})
@@ -130,13 +130,15 @@ async def measure(session: Session, config: RunConfig, faults: str, rounds: int)
     async with session.cluster(config, asyncio.Event(), parts_for(possible)) as cluster:
         await cluster.boot()
         await cluster.start_clients(CLIENT_PROCESSES, config)
-        writing = asyncio.create_task(keep_writing(cluster))
+        done = asyncio.Event()
+        writing = asyncio.create_task(keep_writing(cluster, done))
         try:
             for each in map(family, possible):
                 for kind, of_kind in plans(each, config.node_names(), rounds).items():
                     found = await row(cluster, each, of_kind)
                     print(json.dumps({"fault": each.name, "kind": kind} | found), flush=True)
         finally:
+            done.set()
             writing.cancel()
             await asyncio.gather(writing, return_exceptions=True)
             await cluster.end_clients()

@@ -98,7 +98,16 @@ def test_right_retry_of_stalled_jobs(database):
     Workers(retrying(database), count=4, timeout=STALLED_S, time_limit=5).check_claims()
 
 
+@pytest.mark.filterwarnings("ignore:the run is valid")
 def test_wrong_to_expect_that_late_workers_are_refused(database):
     """A stalled worker wakes up and retries its job, which takes the job from the healthy worker that has it now."""
+    workers = Workers(retrying(database), timeout=STALLED_S, checks_owner=True, time_limit=8)
+
+    def search():
+        for _ in range(10):  # one run may miss the race
+            workers.check_claims()
+            with psycopg.connect(database) as db:
+                db.execute("TRUNCATE procrastinate_jobs, procrastinate_workers CASCADE")
+
     with pytest.raises(AnomalyFound, match="double claim"):
-        Workers(retrying(database), timeout=STALLED_S, checks_owner=True, time_limit=12).check_claims()
+        search()

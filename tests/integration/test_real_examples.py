@@ -18,7 +18,12 @@ pytestmark = pytest.mark.netns
 
 
 @pytest.mark.parametrize(
-    "folder", ["sqlite_claim", "postgres_claim", "procrastinate_jobs", pytest.param("patroni", marks=pytest.mark.long)]
+    "folder",
+    [
+        "sqlite_claim",
+        "postgres_claim",
+        *(pytest.param(name, marks=pytest.mark.long) for name in ("procrastinate_jobs", "patroni")),
+    ],
 )
 @pytest.mark.parametrize("variants", ["test_right", "test_wrong"])
 def test_example_passes(folder: str, variants: str, tmp_path: Path) -> None:

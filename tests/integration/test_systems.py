@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import pytest
 
-from kingslayer.errors import OpError
+from kingslayer.errors import Definite, OpError
 from kingslayer.harness.cluster.registry import find_system, split_system
 from kingslayer.protocols import Backend, Node, NodeStatus
 from tests.integration.judged import judged
@@ -139,14 +140,24 @@ async def digests_agree(system: Any, nodes: Sequence[Node]) -> None:
     await until(same, "every node has the digest", PATIENCE_S)
 
 
+async def is_read_everywhere(system: Any, nodes: Sequence[Node], writer: Node, value: int) -> bool:
+    """Return False if a request fails, as in an election on a busy machine. A wrong answer fails the test."""
+    try:
+        await write(system, writer, "k", value)
+        seen = [await read(system, other, "k") for other in nodes]
+    except Definite:
+        return False
+    assert seen == [value] * len(nodes)
+    return True
+
+
 async def lives(_: Backend, nodes: Sequence[Node], subject: Subject) -> None:
     system = subject.make()
     await asyncio.gather(*(node.wipe() for node in nodes))
     await system.boot(nodes)
     assert all(await asyncio.gather(*(system.ready(node) for node in nodes)))
     for turn, node in enumerate(nodes):
-        await write(system, node, "k", turn)
-        assert [await read(system, other, "k") for other in nodes] == [turn] * len(nodes)
+        await until(partial(is_read_everywhere, system, nodes, node, turn), "a write and its reads succeed", PATIENCE_S)
     if subject.name.startswith("zookeeper"):
         await digests_agree(system, nodes)
     watcher, by_name = Watcher(system, nodes), {node.name: node for node in nodes}

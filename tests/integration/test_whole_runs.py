@@ -72,6 +72,7 @@ def latest(folder: Path) -> RunFolder:
     return RunFolder(folder / "store/latest")
 
 
+@MOSTLY_NETNS
 def test_a_correct_system_under_faults_is_valid(tmp_path: Path, backend_name: str) -> None:
     """etcd stays valid under partitions, pauses and kills, all of them verified, and the store holds everything."""
     words = (*ETCD[1:], *AT_FULL_RATE, "--backend", backend_name)
