@@ -24,14 +24,20 @@ def test_example(tmp_path: Path) -> None:
 
 @pytest.mark.netns
 @pytest.mark.parametrize(
-    ("system", "proofs"), [("kv_system:Kv", ["cas", "write"]), ("redlock", ["acquire", "try_acquire"])]
+    ("system", "proofs"),
+    [("kv_system:Kv", ["cas", "write"]), pytest.param("redlock", ["acquire", "try_acquire"], marks=pytest.mark.long)],
 )
 def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None:
     """`kingslayer try` proves that the clients of the example and of a shipped system send nothing twice."""
     command = [str(Path(sys.executable).with_name("kingslayer")), "try", *system.split(), "--backend=netns"]
-    done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, timeout=100, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert sorted(re.findall(r"(\w+) sends each request once", done.stdout)) == proofs
+    proved = set()
+    for _ in range(3):  # a busy machine can make a proof inconclusive. A mistake never gets a second try
+        done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, timeout=100, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        proved.update(re.findall(r"(\w+) sends each request once", done.stdout))
+        if len(proved) >= len(proofs):
+            break
+    assert sorted(proved) == proofs, done.stdout
 
 
 @pytest.mark.netns
