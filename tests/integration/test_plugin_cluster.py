@@ -14,7 +14,8 @@ import signal
 
 def test_reads_that_may_be_stale(run_workload):
     """etcd's serializable reads are not linearizable."""
-    run_workload("register", nemesis="partition", options={"reads": "serializable"}, time_limit=8)
+    for _ in range(8):  # one run may have no stale read
+        run_workload("register", nemesis="partition", options={"reads": "serializable"}, time_limit=8)
 
 
 def test_by_hand(cluster):
