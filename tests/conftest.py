@@ -6,6 +6,8 @@ The default profile is fast. `--hypothesis-profile=fuzz` searches for longer.
 from __future__ import annotations
 
 import os
+import signal
+import threading
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -23,6 +25,11 @@ settings.register_profile("ci", max_examples=100, deadline=None, derandomize=Tru
 settings.register_profile("fuzz", max_examples=100_000, deadline=None, suppress_health_check=SLOW)
 settings.load_profile("ci")
 os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
+
+# `&` in a script and nohup ignore these signals. The commands that tests end with them would inherit that.
+for number, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
+    if signal.getsignal(number) == signal.SIG_IGN and threading.current_thread() is threading.main_thread():
+        signal.signal(number, handler)
 
 
 def pytest_configure(config: pytest.Config) -> None:
