@@ -100,8 +100,10 @@ class TaskClient(FacetClient):
             board.left[task] = None  # again, because a status read meanwhile may have removed it
             return value
         if call.f == "status":
+            before = len(board.acknowledged)
             status = await facet.status(task)
-            if status is None or status.state in ("completed", "failed"):
+            is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
+            if is_absent or (status is not None and status.state in ("completed", "failed")):
                 board.left.pop(task, None)
             return msgspec.to_builtins(status)
         worker = value["worker"]

@@ -67,6 +67,22 @@ def test_the_client_does_each_call_once() -> None:
     ]  # fmt: skip
 
 
+def test_a_late_answer_does_not_hide_a_task_from_the_drain() -> None:
+    """A status that was read before the submission may arrive after it. One that was read afterwards counts."""
+    board = Board()
+
+    class Overtaken(Recorded):
+        async def status(self, task: str) -> None:
+            if not board.acknowledged:
+                await client.invoke(Call("submit", task, {"id": task}))
+
+    client = TaskClient(Overtaken(), board)
+    asyncio.run(client.invoke(Call("status", "t1")))
+    assert list(board.left) == ["t1"]
+    asyncio.run(client.invoke(Call("status", "t1")))
+    assert not board.left
+
+
 def test_a_worker_reports_on_what_it_holds_and_first_waits() -> None:
     """A worker with a claim makes no call before the one that ends the claim; a frozen one is silent for long."""
     board = Board()
