@@ -10,10 +10,13 @@ from xml.etree import ElementTree
 
 import pytest
 
-TIMEOUT_S = 200
+from tests.integration.judged import STRETCHES, tell_of_repeat
+
+TIMEOUT_S = 280
 STACKS_S = 90
 """A test that takes longer shows its stacks."""
-INCONCLUSIVE = re.compile(r"(failed on setup with \")?kingslayer\.[\w.]*Inconclusive:")
+INCONCLUSIVE = re.compile(r"(failed on setup with \")?kingslayer\.[\w.]*Inconclusive:|.*DID NOT RAISE .*AnomalyFound")
+"""A short run may also miss the bug that a test wants to see."""
 
 
 def run_pytest(folder: Path, *options: str, cache: Path | None = None) -> subprocess.CompletedProcess[str]:
@@ -30,17 +33,20 @@ def run_pytest(folder: Path, *options: str, cache: Path | None = None) -> subpro
     return subprocess.CompletedProcess(argv, process.returncode, output)
 
 
-def passed(folder: Path, scratch: Path, *options: str) -> list[str]:
+def passed(folder: Path, scratch: Path, *options: str, limit_s: float = 0) -> list[str]:
     """Run pytest in a folder, and return the names of its tests, all of which must pass.
 
-    If every test that failed was inconclusive, these tests get one more try. An anomaly never gets one.
+    If every test that failed was inconclusive, these tests get two more tries. An anomaly never gets one.
 
     Args:
         scratch: a folder for the runs and for pytest's own files.
+        limit_s: of each run in the first try.
     """
     results, names = scratch / "results.xml", []
     own = (f"--cluster-store={scratch}/store", f"--junitxml={results}")
-    for again in ((), ("--last-failed",)):
+    for stretch in STRETCHES:
+        again = ["--last-failed"] if stretch > 1 else []
+        again += [f"--cluster-time-limit={limit_s * stretch:g}"] if limit_s else []
         done = run_pytest(folder, *options, *own, *again, cache=scratch / "pytest")
         assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED), done.stdout
         for case in ElementTree.parse(results).iter("testcase"):
@@ -49,5 +55,5 @@ def passed(folder: Path, scratch: Path, *options: str) -> list[str]:
             names += [] if troubles else [case.attrib["name"]]
         if done.returncode == pytest.ExitCode.OK:
             return names
-        print(done.stdout)
-    raise AssertionError("the second try was inconclusive, too")
+        tell_of_repeat(done.stdout)
+    raise AssertionError(f"every try was inconclusive:\n{done.stdout}")

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 from kingslayer.clusters.cache import cache_folder
+from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.cluster.registry import make_system
 
 
@@ -16,7 +17,8 @@ def environment(folder: Path, system: str = "etcd") -> dict[str, str]:
     The servers still come from the user's usual cache, into which those of `system` are fetched here.
     """
     name, _, version = system.partition(":")
-    asyncio.run(make_system(name, version, {}).install())
+    if name in SYSTEMS:
+        asyncio.run(make_system(name, version, {}).install())
     own = folder / "kingslayer"
     own.mkdir(exist_ok=True)
     for server in cache_folder().glob("*-*"):

@@ -14,7 +14,7 @@ import pytest
 from kingslayer.clusters.systems.redis import Redis
 from kingslayer.facets import PROTOCOLS
 from tests.integration.inner_pytest import passed
-from tests.integration.judged import COMMAND, judged
+from tests.integration.judged import COMMAND, INCONCLUSIVE, STRETCHES, judged
 from tests.integration.test_own_builds import static_etcd  # noqa: F401 (a fixture)
 from tests.source import ROOT
 
@@ -107,8 +107,9 @@ def test_the_described_coordinator_shows_its_bugs(kind, workload, bug, more, des
 def test_a_new_description_finds_its_bug(tmp_path):
     """`run` finds the file that `new system --toml` wrote, and the stand-in's bug with it."""
     assert kingslayer(tmp_path, "new", "system", "my-db", "--toml").returncode == 0
-    words = (*SMALL, "--nemesis", "none", "--time-limit", "2", "--option", "bug=local-reads")
-    done = kingslayer(tmp_path / "my-db", "run", *words)
+    words = (*SMALL, "--nemesis", "none", "--option", "bug=local-reads", "--time-limit")
+    runs = (kingslayer(tmp_path / "my-db", "run", *words, str(2 * stretch)) for stretch in STRETCHES)
+    done = next(each for each in runs if each.returncode not in (0, *INCONCLUSIVE))
     assert (done.returncode, "replay: kingslayer run kingslayer.toml:dev " in done.stdout) == (1, True), done
 
 

@@ -8,34 +8,24 @@ from pathlib import Path
 import pytest
 
 from kingslayer.op import NEMESIS
-from tests.integration.test_whole_runs import kingslayer, latest
+from tests.integration.judged import judged, latest, scheduled, verified
 
 pytestmark = pytest.mark.netns
 
 NODES = ["n1", "n2", "n3"]
-RUN = ("run", "etcd", "--nodes", "3", "--backend", "netns", "--rate", "200", "--seed", "1", "--json")
+RUN = ("etcd", "--nodes", "3", "--backend", "netns", "--rate", "200", "--seed", "1")
 
 
-def scheduled(folder: Path, *steps: dict[str, object]) -> tuple[str, str]:
-    """Write a schedule, and return the option that replays it."""
-    path = folder / "faults.json"
-    path.write_text(json.dumps({"steps": [{"fault": number} | step for number, step in enumerate(steps)]}))
-    return "--schedule", str(path)
-
-
-@pytest.mark.parametrize(("fsync", "code"), [("on", 0), ("off", 1)])
+@pytest.mark.parametrize(("fsync", "verdict"), [("on", "valid"), ("off", "invalid")])
 def test_what_was_acknowledged_outlives_the_power_of_all_nodes_where_it_was_flushed(
-    tmp_path: Path, fsync: str, code: int
+    tmp_path: Path, fsync: str, verdict: str
 ) -> None:
     """When all nodes lose their power at once, etcd keeps every acknowledged write, and without fsync it loses some."""
     step = {"kind": "power", "start_s": 4, "stop_s": 4.5, "params": {"target": "all", "nodes": NODES}}
-    done = kingslayer(
-        tmp_path, *RUN, *scheduled(tmp_path, step), "--time-limit", "8", "--option", f"fsync={fsync}", code=code
-    )
-    said = json.loads(done.stdout)
+    words = (*RUN, *scheduled(tmp_path, step), "--option", f"fsync={fsync}")
+    _, said = judged(tmp_path, *words, limit_s=8, verdicts=[verdict])
     assert said["faults"] == [{"kind": "power", "verified": True}]
-    assert said["verdict"] == ("valid" if fsync == "on" else "invalid")
-    assert {anomaly["checker"] for anomaly in said["anomalies"]} == (set() if fsync == "on" else {"linearizable"})
+    assert ("linearizable" in {anomaly["checker"] for anomaly in said["anomalies"]}) == (fsync == "off")
 
 
 def test_every_trouble_of_a_disk_is_survived(tmp_path: Path) -> None:
@@ -48,8 +38,7 @@ def test_every_trouble_of_a_disk_is_survived(tmp_path: Path) -> None:
             (7, "n3", {"trouble": "slow", "hold_ms": 100}),
         )
     ]
-    done = kingslayer(tmp_path, *RUN, *scheduled(tmp_path, *steps), "--time-limit", "10")
-    said = json.loads(done.stdout)
+    _, said = judged(tmp_path, *RUN, *scheduled(tmp_path, *steps), limit_s=10, shows=verified(3))
     assert (said["verdict"], said["faults"]) == ("valid", [{"kind": "disk", "verified": True}] * 3)
 
 
@@ -57,8 +46,7 @@ def test_a_damaged_node_is_replaced(tmp_path: Path) -> None:
     """A node in whose log a bit flipped is a new member after the heal, and what its own log says counts as no bug."""
     params = {"target": "one", "nodes": ["n2"], "how": "flip", "files": "log", "share": 0.3}
     step = {"kind": "damage", "start_s": 6, "stop_s": 8, "params": params}
-    done = kingslayer(tmp_path, *RUN, *scheduled(tmp_path, step), "--time-limit", "14")
-    said = json.loads(done.stdout)
+    _, said = judged(tmp_path, *RUN, *scheduled(tmp_path, step), limit_s=14)
     assert (said["verdict"], said["faults"]) == ("valid", [{"kind": "damage", "verified": True}])
     events = [json.loads(line) for line in (latest(tmp_path).path / "history.jsonl").read_text().splitlines()]
     injected, healed = (

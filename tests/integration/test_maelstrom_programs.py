@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.errors import AnomalyFound
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.plugin.programs import Maelstrom
+from tests.integration.judged import conclusive, found
 from tests.integration.waiting import until_now
 from tests.unit.harness.test_maelstrom_parts import NODE
 
@@ -20,10 +20,9 @@ from tests.unit.harness.test_maelstrom_parts import NODE
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_right_and_wrong_programs(workload: str, tmp_path: Path) -> None:
     """Under a partition, the example passes each workload, and its wrong variant fails."""
-    maelstrom = Maelstrom(tmp_path, time_limit=2, recovery_time=2, rate=50, latency=1, nemesis="partition", seed=1)
-    maelstrom(*NODE, workload, workload=workload, nodes=2)
-    with pytest.raises(AnomalyFound):
-        maelstrom(*NODE, workload, "wrong", workload=workload, nodes=2)
+    maelstrom = Maelstrom(tmp_path, workload=workload, recovery_time=2, rate=50, latency=1, nemesis="partition", seed=1)
+    conclusive(lambda stretch: maelstrom(*NODE, workload, nodes=2, time_limit=2 * stretch))
+    found(lambda stretch: maelstrom(*NODE, workload, "wrong", nodes=2, time_limit=2 * stretch))
 
 
 def test_the_fixture_needs_no_option(tmp_path: Path) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -10,21 +9,19 @@ import pytest
 
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis.families.admin import ACTIONS
-from tests.integration.test_etcd_disks import NODES, scheduled
-from tests.integration.test_whole_runs import kingslayer
+from tests.integration.judged import judged, scheduled, verified
+from tests.integration.test_etcd_disks import NODES
 
 pytestmark = pytest.mark.netns
 LONG = pytest.mark.long
 
 
-def run(folder: Path, words: str, kind: str, *params: dict[str, Any], code: int = 0) -> list[Any]:
+def run(folder: Path, words: str, kind: str, *params: dict[str, Any]) -> list[Any]:
     """Do a run with a fault every second, and return the evidence of the injections and the heals."""
     steps = [{"kind": kind, "start_s": at, "stop_s": at + 0.3, "params": each} for at, each in enumerate(params, 2)]
-    words += " --nodes 3 --backend netns --rate 100 --seed 1 --json --option settings=random"
-    done = kingslayer(
-        folder, "run", "--time-limit", str(len(steps) + 2), *words.split(), *scheduled(folder, *steps), code=code
-    )
-    said = json.loads(done.stdout)
+    words += " --nodes 3 --backend netns --rate 100 --seed 1 --option settings=random"
+    faults = scheduled(folder, *steps)
+    _, said = judged(folder, *words.split(), *faults, limit_s=len(steps) + 2, shows=verified(len(steps)))
     assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
     stored = RunFolder(folder / said["store"])
     record = stored.record()

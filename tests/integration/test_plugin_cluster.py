@@ -10,12 +10,16 @@ from tests.integration.inner_pytest import run_pytest
 
 TESTS = '''
 import signal
+from contextlib import suppress
+
+from kingslayer import Inconclusive
 
 
 def test_reads_that_may_be_stale(run_workload):
     """etcd's serializable reads are not linearizable."""
     for _ in range(8):  # one run may have no stale read
-        run_workload("register", nemesis="partition", options={"reads": "serializable"}, time_limit=8)
+        with suppress(Inconclusive):
+            run_workload("register", nemesis="partition", options={"reads": "serializable"}, time_limit=8)
 
 
 def test_by_hand(cluster):
@@ -36,7 +40,11 @@ def test_by_hand(cluster):
 
 
 def test_promises(run_workload, each_workload, each_nemesis):
-    run_workload(each_workload, nemesis=each_nemesis)
+    for time_limit in (3, 6):  # on a busy machine, too little succeeds
+        with suppress(Inconclusive):
+            run_workload(each_workload, nemesis=each_nemesis, time_limit=time_limit)
+            return
+    run_workload(each_workload, nemesis=each_nemesis, time_limit=12)
 '''
 
 
@@ -49,4 +57,4 @@ def test_plugin(backend_name: str, tmp_path: Path) -> None:
     assert done.returncode == 1, done.stdout
     assert "1 failed, 2 passed" in done.stdout
     assert re.search(r"AnomalyFound: .* on key .*\nE +INVALID: ", done.stdout)
-    assert "2/2 faults verified (" in done.stdout
+    assert re.search(r"(\d)/\1 faults verified \(", done.stdout)

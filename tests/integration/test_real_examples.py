@@ -33,8 +33,8 @@ def test_example_passes(folder: str, variants: str, tmp_path: Path) -> None:
 
 def test_the_write_skew_of_postgres_is_found(tmp_path: Path) -> None:
     """Its repeatable read is not serializable, as its documentation says."""
-    options = ("--cluster=1", "--cluster-backend=netns", "--cluster-time-limit=4", "-k", "write and skew")
-    assert len(passed(ROOT / "examples/postgres", tmp_path, *options)) == 1
+    options = ("--cluster=1", "--cluster-backend=netns", "-k", "write and skew")
+    assert len(passed(ROOT / "examples/postgres", tmp_path, *options, limit_s=4)) == 1
 
 
 def wait_for(reached: Callable[[], object]) -> None:
@@ -72,7 +72,7 @@ def test_a_signal_leaves_no_postgres(number: int, tmp_path: Path) -> None:
     assert len(pids) > 5
     assert process.returncode != 0
     wait_for(lambda: not any(Path(f"/proc/{pid}/exe").exists() for pid in pids))
-    assert shared_memory() <= before
+    wait_for(lambda: shared_memory() <= before)  # other tests' servers may have begun meanwhile
 
 
 @pytest.mark.long

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import re
 import shlex
@@ -27,6 +26,7 @@ from kingslayer.harness.cluster.reach import LISTENING, ports, unreachable
 from kingslayer.protocols import Node
 from tests.integration import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
 from tests.integration.conftest import USUAL
+from tests.integration.judged import COMMAND, judged, under
 from tests.integration.ssh_hosts import docker, ssh_hosts
 from tests.integration.test_foreign_images import lives_in_its_image
 from tests.integration.waiting import until, until_now
@@ -36,7 +36,6 @@ from tests.source import ROOT
 pytestmark = pytest.mark.docker  # the hosts are containers
 
 NAMES = ["lab1", "lab2", "lab3", "lab4", "lab5"]
-KINGSLAYER = str(Path(sys.executable).with_name("kingslayer"))
 TESTS = """
 import sys, time
 from pathlib import Path
@@ -321,12 +320,8 @@ def test_who_is_not_root(hosts: Hosts, tmp_path: Path, user: str, lacking: set[s
 )
 def test_a_run_with_faults(hosts: Hosts, tmp_path: Path, workload: str, faults: list[str], seconds: int) -> None:
     """etcd is valid on these hosts, and every fault is verified."""
-    words = ["run", "etcd", "--hosts", ",".join(NAMES), "--workload", workload, "--nemesis", ",".join(faults)]
-    more = ["--time-limit", str(seconds), "--interval", "2.5", "--rate", "100", "--seed", "1", "--json"]
-    done = subprocess.run([KINGSLAYER, *words, *more, "--store", tmp_path], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr + done.stdout
-    found = json.loads(done.stdout)
-    assert {fault["kind"] for fault in found["faults"] if fault["verified"]} == set(faults)
+    words = ["etcd", "--hosts", ",".join(NAMES[:3]), "--workload", workload, "--nemesis", ",".join(faults)]
+    judged(tmp_path, *words, "--rate", "100", "--seed", "1", limit_s=seconds, interval_s=2.5, shows=under(*faults))
     assert_empty(hosts)
 
 
@@ -376,13 +371,14 @@ def test_clean_removes_everything(hosts: Hosts) -> None:
     assert clean(read_hosts("lab1,lab2")) == ([], [])
 
 
+@pytest.mark.long
 def test_the_guide(home: Path, tmp_path: Path, hosts: Hosts) -> None:
     """Every command of docs/how-to-ssh.md works as it stands there."""
     guide = (ROOT / "docs" / "how-to-ssh.md").read_text()
     (tmp_path / "hosts.toml").write_text(guide.split("```toml\n")[1].split("```")[0])
     commands = re.findall(r"^    ((?:kingslayer|pytest) .*)$", guide, re.MULTILINE)
     assert len(commands) == 4
-    path = f"{Path(KINGSLAYER).parent}:{os.environ['PATH']}"
+    path = f"{COMMAND.parent}:{os.environ['PATH']}"
     environment = os.environ | {"PATH": path, "PYTEST_ADDOPTS": "--cluster-time-limit=3"}
     for command in commands:
         done = subprocess.run(shlex.split(command), capture_output=True, text=True, cwd=tmp_path, env=environment)

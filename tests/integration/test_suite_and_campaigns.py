@@ -7,14 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.errors import Inconclusive
 from tests.integration.inner_pytest import passed
-from tests.integration.judged import COMMAND
+from tests.integration.judged import COMMAND, INCONCLUSIVE, conclusive
 
 MAIN = "register or lock or election or task-claim"
 LEFT_OUT = "lease or txn-register or bank"
 """etcd takes leases away too early. Of the workloads with transactions, one is enough here."""
-INCONCLUSIVE = (3, 4)
-"""A campaign with an anomaly in any of its runs ends with 1."""
 
 
 @pytest.mark.docker
@@ -25,7 +24,7 @@ def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, part: str) -> None:
     """Each workload is valid on five nodes in containers, under five families of faults."""
     cluster = ("--cluster=5", "--cluster-backend=docker", "--cluster-nemesis=partition,kill,power,clock,packets")
     chosen = ("--pyargs", "kingslayer.workloads.suite", "-k", f"{part} and not ({LEFT_OUT})")
-    assert len(passed(tmp_path, tmp_path, *cluster, "--cluster-time-limit=7", *chosen)) >= 4
+    assert len(passed(tmp_path, tmp_path, *cluster, *chosen, limit_s=7)) >= 4
 
 
 @pytest.mark.netns
@@ -41,10 +40,13 @@ def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, part: str) -> None:
     ids=["zookeeper", "consul and nats"],
 )
 def test_a_campaign_is_valid(tmp_path: Path, words: str) -> None:
-    """No run accuses its system; only a campaign that proved nothing gets a second try."""
+    """No run accuses its system; a campaign with an anomaly in any of its runs ends with 1."""
     argv = [COMMAND, "campaign", *words.split(), "--nodes", "3", "--rate", "200", "--backend", "netns"]
-    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
-    if done.returncode in INCONCLUSIVE:
-        print(done.stderr + done.stdout)
+
+    def campaign(_: int) -> None:
         done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr + done.stdout
+        if done.returncode in INCONCLUSIVE:
+            raise Inconclusive(done.stderr + done.stdout)
+        assert done.returncode == 0, done.stderr + done.stdout
+
+    conclusive(campaign)

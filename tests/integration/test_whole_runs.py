@@ -7,23 +7,21 @@ import re
 import resource
 import signal
 import subprocess
-import sys
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.run.store import RunFolder
 from kingslayer.op import DIGEST, NEMESIS
 from tests.integration.conftest import MOSTLY_NETNS
-from tests.integration.judged import judged
+from tests.integration.judged import COMMAND, judged, latest, under, verified
 from tests.integration.own_cache import environment, run_below
 from tests.integration.remains import containers, remains
 from tests.integration.waiting import until_now
 
-COMMAND = Path(sys.executable).with_name("kingslayer")
 ETCD = ("run", "etcd", "--nemesis", "partition,pause,kill", "--interval", "3", "--seed", "7", "--rate", "200")
 AT_FULL_RATE = ("--rate", "500")
 UNPAUSED = ("--nemesis", "partition,kill")
@@ -41,13 +39,19 @@ def kingslayer(folder: Path, *words: str, code: int = 0) -> subprocess.Completed
 
 @contextmanager
 def running(folder: Path, *words: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Start the command and wait until a fault is on; kill it at the end, if it still runs."""
-    log = folder / "stderr"
+    """Start the command, and wait until much has succeeded and a fault is on; kill it at the end."""
+    log, history = folder / "stderr", folder / "store/latest/history.jsonl"
     with log.open("wb") as stderr:
         argv = [str(COMMAND), *words]
         run = subprocess.Popen(argv, cwd=folder, env=environment(folder), stdout=subprocess.DEVNULL, stderr=stderr)
     try:
-        until_now(lambda: bool(FAULT_ON.search(log.read_text())) or run.poll() is not None, "a fault is on", 60)
+
+        def has_much() -> bool:
+            return history.exists() and len(SUCCESS.findall(history.read_text())) > 100
+
+        until_now(lambda: has_much() or run.poll() is not None, "much has succeeded", 150)
+        told = len(log.read_text())
+        until_now(lambda: bool(FAULT_ON.search(log.read_text(), told)) or run.poll() is not None, "a fault is on", 60)
         assert run.poll() is None, log.read_text()
         yield run
     finally:
@@ -68,18 +72,11 @@ def servers_on_host(folder: Path) -> list[str]:
     return found
 
 
-def latest(folder: Path) -> RunFolder:
-    """Return the newest run in a folder's store."""
-    return RunFolder(folder / "store/latest")
-
-
 @MOSTLY_NETNS
 def test_a_correct_system_under_faults_is_valid(tmp_path: Path, backend_name: str) -> None:
     """etcd stays valid under partitions, pauses and kills, all of them verified, and the store holds everything."""
     words = (*ETCD[1:], *AT_FULL_RATE, "--backend", backend_name)
-    _, summary = judged(tmp_path, *words, limit_s=12, interval_s=3, ok=500)
-    assert summary["verdict"] == "valid"
-    assert {fault["kind"] for fault in summary["faults"]} == {"partition", "pause", "kill"}
+    _, summary = judged(tmp_path, *words, limit_s=12, interval_s=3, ok=500, shows=under("partition", "pause", "kill"))
     assert all(fault["verified"] for fault in summary["faults"])
     folder = latest(tmp_path)
     names = {path.name for path in folder.path.iterdir()}
@@ -106,48 +103,51 @@ def test_the_locks_of_etcd_keep_their_promise(tmp_path: Path, variety: str) -> N
 @pytest.mark.netns
 def test_tasks_on_etcd_are_claimed_by_one_and_all_done(tmp_path: Path) -> None:
     """Under faults no promise is broken, claims run out and are taken over, and the drain reaches every task."""
-    words = ["--workload", "task-claim", "--nodes", "3", "--backend", "netns", "--nemesis", "pause,kill"]
-    _, summary = judged(tmp_path, *ETCD[1:], *words, "--seed", "3", limit_s=9, interval_s=3)
-    assert summary["verdict"] == "valid"
-    oks = [op for op in latest(tmp_path).history().events if op.type == "ok" and isinstance(op.process, int)]
-    claimed = Counter(op.value["task"] for op in oks if op.f == "claim")
-    assert max(claimed.values()) >= 2
-    last = {op.key: op.value["state"] for op in oks if op.f == "status" and op.value is not None}
-    assert {last[op.key] for op in oks if op.f == "submit"} == {"completed", "failed"}
+
+    def shows_all(_: object) -> bool:  # the drain has a time limit
+        oks = [op for op in latest(tmp_path).history().events if op.type == "ok" and isinstance(op.process, int)]
+        claimed = Counter(op.value["task"] for op in oks if op.f == "claim")
+        last = {op.key: op.value["state"] for op in oks if op.f == "status" and op.value is not None}
+        ends = {last.get(op.key) for op in oks if op.f == "submit"}
+        return max(claimed.values(), default=0) >= 2 and ends == {"completed", "failed"}
+
+    words = (*UNPAUSED, "--workload", "task-claim", "--nodes", "3", "--backend", "netns", "--seed", "3")
+    judged(tmp_path, *ETCD[1:], *words, limit_s=9, interval_s=3, shows=shows_all)
 
 
 @pytest.mark.netns
 def test_the_elections_of_etcd_keep_their_promise(tmp_path: Path) -> None:
     """Under faults nobody is accused, and in the end the nodes' data is compared and found the same."""
+
+    def digests() -> list[object]:
+        return [op.value for op in latest(tmp_path).history().events if op.f == DIGEST and op.value][-3:]
+
     words = (*UNPAUSED, "--workload", "election", "--nodes", "3", "--backend", "netns")
-    _, summary = judged(tmp_path, *ETCD[1:], *words, limit_s=6, interval_s=3)
-    assert (summary["verdict"], summary["anomalies"]) == ("valid", [])
-    digests = [op.value for op in latest(tmp_path).history().events if op.f == DIGEST and op.value]
-    assert len(digests) >= 3
-    assert digests[-1] == digests[-2] == digests[-3]
+    judged(tmp_path, *ETCD[1:], *words, limit_s=6, interval_s=3, shows=lambda _: len(digests()) == 3)
+    assert digests() == digests()[:1] * 3
 
 
 @MOSTLY_NETNS
 def test_the_positive_control_is_invalid(tmp_path: Path, backend_name: str) -> None:
     """Serializable reads are found out, with witnesses in the history, and the history checks invalid again."""
-    words = ("--time-limit", "12", "--backend", backend_name, "--reads", "serializable", *AT_FULL_RATE)
-    done = kingslayer(tmp_path, *ETCD, *words, code=1)
-    assert "INVALID" in done.stdout
+    words = ("--backend", backend_name, "--reads", "serializable", *AT_FULL_RATE)
+    judged(tmp_path, *ETCD[1:], *words, limit_s=12, verdicts=["invalid"])
     summary = latest(tmp_path).summary()
     assert summary is not None
     events = latest(tmp_path).history().events
     for anomaly in summary.anomalies:
         assert 2 <= len(anomaly.witness) <= 60
         assert {events[index].key for index in anomaly.witness} == {anomaly.key}
-    kingslayer(tmp_path, "check", "store/latest/history.jsonl", "--model", "cas-register", code=1)
+    again = kingslayer(tmp_path, "check", "store/latest/history.jsonl", "--model", "cas-register", code=1)
+    assert "INVALID" in again.stdout
 
 
 @pytest.mark.netns
 def test_clients_are_frozen_and_go_on(tmp_path: Path) -> None:
     """Clients in processes of their own stop and go on, measured; what they saw is valid, and none of them is left."""
-    words = (*ETCD, "--backend", "netns", "--nemesis", "freeze", "--time-limit", "8")
-    summary = json.loads(kingslayer(tmp_path, *words, "--json").stdout)
-    assert (summary["verdict"], summary["faults"]) == ("valid", [{"kind": "freeze", "verified": True}] * 2)
+    words = (*ETCD[1:], "--nodes", "3", "--backend", "netns", "--nemesis", "freeze")
+    _, summary = judged(tmp_path, *words, limit_s=8, interval_s=3, shows=verified(2))
+    assert summary["faults"] == [{"kind": "freeze", "verified": True}] * 2
     history = latest(tmp_path).history()
     injected = [event.value for event in history.events if event.f == "inject" and event.type == "ok"]
     assert {state for value in injected for state in value["evidence"]["states"].values()} == {"paused"}
@@ -159,8 +159,6 @@ def test_what_kill_9_leaves_checks_and_is_cleaned_away(tmp_path: Path) -> None:
     with running(tmp_path, *ETCD, "--nodes", "3", "--time-limit", "180", "--backend", "docker") as run:
         run_id = run_below(tmp_path)
         assert len(containers(run_id)) == 3
-        history = tmp_path / "store/latest/history.jsonl"
-        until_now(lambda: len(SUCCESS.findall(history.read_text())) > 100, "much has succeeded", 120)
         run.kill()
         run.wait()
     kingslayer(tmp_path, "clean")
@@ -174,7 +172,7 @@ def test_what_kill_9_leaves_checks_and_is_cleaned_away(tmp_path: Path) -> None:
 @pytest.mark.netns
 def test_kill_9_leaves_nothing_in_namespaces(tmp_path: Path) -> None:
     """After a kill -9 in a fault no server is left, the history checks, and clean removes the folders."""
-    with running(tmp_path, *ETCD, "--time-limit", "60", "--backend", "netns") as run:
+    with running(tmp_path, *ETCD, "--time-limit", "180", "--backend", "netns") as run:
         until_now(lambda: len(servers_on_host(tmp_path)) >= 3, "most servers run")  # a fault may have killed them
         run.kill()
         run.wait()
@@ -188,7 +186,7 @@ def test_kill_9_leaves_nothing_in_namespaces(tmp_path: Path) -> None:
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_early_stop_heals_and_checks(tmp_path: Path, backend_name: str, number: signal.Signals) -> None:
     """Ctrl-C in a fault heals it, checks and stores what there is, removes all, and exits with 130."""
-    with running(tmp_path, *ETCD, "--nodes", "3", "--time-limit", "60", "--backend", backend_name) as run:
+    with running(tmp_path, *ETCD, "--nodes", "3", "--time-limit", "180", "--backend", backend_name) as run:
         run_id = run_below(tmp_path)
         run.send_signal(number)
         assert run.wait(timeout=60) == 130
@@ -204,14 +202,11 @@ def test_an_early_stop_heals_and_checks(tmp_path: Path, backend_name: str, numbe
 @MOSTLY_NETNS
 def test_two_runs_at_once_do_not_meet(tmp_path: Path, backend_name: str) -> None:
     """Two runs in one store at the same time are both valid, each in a folder of its own."""
-    words = [str(COMMAND), *ETCD, "--nodes", "3", "--time-limit", "8", "--backend", backend_name, "--json"]
-    runs = [
-        subprocess.Popen(words, cwd=tmp_path, env=environment(tmp_path), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        for _ in range(2)
-    ]
-    ended = [run.communicate(timeout=120) for run in runs]
-    assert [run.returncode for run in runs] == [0, 0], ended
-    assert len({json.loads(stdout)["store"] for stdout, _ in ended}) == 2
+    words = (*ETCD[1:], "--nodes", "3", "--backend", backend_name)
+    environment(tmp_path)  # it makes the links to the servers
+    with ThreadPoolExecutor(2) as pool:
+        runs = [pool.submit(judged, tmp_path, *words, limit_s=8, interval_s=3) for _ in range(2)]
+    assert len({run.result().summary["store"] for run in runs}) == 2
 
 
 def test_a_full_disk_ends_the_run_with_one_error(tmp_path: Path) -> None:
