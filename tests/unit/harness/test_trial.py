@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import importlib
 import json
 import math
@@ -46,7 +47,7 @@ class Server:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         begun: list[Any] = []
-        with suppress(ConnectionError):
+        with suppress(ConnectionError), contextlib.closing(writer):
             while line := await reader.readline():
                 key, *values = json.loads(line)
                 if key == "begin":
@@ -57,7 +58,6 @@ class Server:
                 if values and kept:
                     self.values[key] = values[-1]
                 writer.write(json.dumps([kept, self.values.get(key)]).encode() + b"\n")
-        writer.close()
 
 
 class Correct:
