@@ -1,6 +1,6 @@
 """Measure how much memory and disk each node of the coordinator needs during a long run.
 
-    python -m benchmarks.growth 60
+    python -m benchmarks.growth [MINUTES]
 
 Five nodes in network namespaces, and 500 operations a second without faults. Writes a plot to store/growth.html.
 """
@@ -22,7 +22,7 @@ from kingslayer.clusters.agent.processes import descendants, parents
 
 REAL = True
 TINY = {"minutes": 0.03, "nodes": 1}
-MINUTES = 2.0
+MINUTES = 5.0
 SAMPLES = 240
 RATE = 500
 MIB = 1 << 20
