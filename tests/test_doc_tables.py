@@ -1,0 +1,101 @@
+"""The manual's tables of options, defaults and overlapping faults are held to the code."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from typing import get_args
+
+import msgspec
+import pytest
+
+from kingslayer import Workers, workloads
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.harness.batch.night.plan import Night
+from kingslayer.harness.cli.main import cli
+from kingslayer.harness.cluster.registry import find_system
+from kingslayer.harness.maelstrom.options import Options
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.family import Hold
+from tests.source import ROOT
+
+LISTED_ELSEWHERE = {"bug", "consistency"}
+"""Options whose values have a page of their own."""
+
+
+def table(page: str, heading: str) -> list[list[str]]:
+    """Return the cells of the first table after a heading, without its head."""
+    section = (ROOT / "docs" / page).read_text().split(f"# {heading}\n")[1]
+    lines = re.search(r"(?:^\|.*\n)+", section, re.MULTILINE)[0].splitlines()
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines[2:]]
+
+
+def quoted(cell: str) -> list[str]:
+    """Return what stands between backticks."""
+    return re.findall(r"`([^`]+)`", cell)
+
+
+def words(cell: str) -> set[str]:
+    """Return the words of a cell, up to a restriction such as ", on etcd"."""
+    return set(re.findall(r"[\w-]+", cell.partition(", on ")[0]))
+
+
+def test_the_table_of_overlaps_is_what_the_families_hold():
+    """Each family stands in the row of each part that it holds, and in the column of its reach."""
+    rows = table("how-to-schedule.md", "Which faults can overlap")
+    stated = {quoted(part)[0]: [set(quoted(cell)) for cell in cells] for part, *cells in rows}
+    assert stated == {
+        part: [
+            {name for name, each in FAMILIES.items() if part in each.holds and each.cluster_wide == is_wide}
+            for is_wide in (False, True)
+        ]
+        for part in get_args(Hold)
+    }
+
+
+def test_the_options_of_systems_and_workloads_have_their_values_and_defaults():
+    """Each option of each owner has a row, which names every value, and the default first."""
+    owners = {name: getattr(find_system(name)("", {}), "options", {}) for name in SYSTEMS}
+    owners |= {name: workloads.find(name)({}).options for name in workloads.WORKLOADS}
+    rows = table("reference.md", "Options of systems and workloads")
+    stated = {(owner, quoted(name)[0]): quoted(text) for name, of, text in rows for owner in words(of) & owners.keys()}
+    declared = {(owner, name): values for owner, options in owners.items() for name, values in options.items()}
+    assert stated.keys() == declared.keys()
+    for (owner, name), values in declared.items():
+        if values and name not in LISTED_ELSEWHERE:
+            assert stated[owner, name][0] == values[0], (owner, name)
+            assert set(values) <= set(stated[owner, name]), (owner, name)
+
+
+def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:
+    """Return the default of each field."""
+    return {each.name: each.default for each in msgspec.structs.fields(struct)}
+
+
+def defaults_of_command(name: str) -> dict[str, object]:
+    """Return the default of each option of a command."""
+    return {each.name: each.default for each in cli.commands[name].params}
+
+
+@pytest.mark.parametrize(
+    ("page", "heading", "column", "defaults"),
+    [
+        ("how-to-maelstrom.md", "Flags", 1, defaults_of(Options)),
+        ("how-to-night.md", "The file", 2, defaults_of(Night)),
+        ("how-to-functions.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
+        ("how-to-shrink.md", "How to shrink a failure to a regression test", 1, defaults_of_command("shrink")),
+    ],
+    ids=["maelstrom", "night", "workers", "shrink"],
+)
+def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column, defaults):
+    """A default that is a number or a name stands in the row of its setting."""
+    compared = 0
+    for row in table(page, heading):
+        for name in quoted(row[0]):
+            default = defaults.get(name.lstrip("-").replace("-", "_"))
+            if name == "--nodes" or isinstance(default, bool) or default in (None, "", msgspec.NODEFAULT):
+                continue  # the page says these in words
+            text = f"{default:g}" if isinstance(default, float) else str(default)
+            assert text in re.findall(r"[\w.-]+", row[column]), name
+            compared += 1
+    assert compared >= 2
