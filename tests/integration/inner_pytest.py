@@ -12,7 +12,8 @@ import pytest
 
 from tests.integration.judged import STRETCHES, tell_of_repeat
 
-TIMEOUT_S = 280
+TIMEOUT_S = 500
+"""The first session on a machine fetches its servers."""
 STACKS_S = 90
 """A test that takes longer shows its stacks."""
 INCONCLUSIVE = re.compile(r"(failed on setup with \")?kingslayer\.[\w.]*Inconclusive:|.*DID NOT RAISE .*AnomalyFound")

@@ -92,7 +92,7 @@ def judged(
         done = subprocess.run(argv, cwd=folder, env=environment(folder, words[0]), capture_output=True, text=True)
         summary = json.loads(done.stdout or "{}")
         if done.returncode in INCONCLUSIVE:
-            raise Inconclusive(done.stderr + str(summary.get("error") or summary.get("reasons") or ""))
+            raise Inconclusive(summary.get("error") or summary.get("reasons") or done.stderr)
         if done.returncode:
             assert (done.returncode, "invalid" in verdicts) == (1, True), done.stderr + done.stdout
         elif "valid" not in verdicts or summary["ops"]["ok"] < ok or not shows(summary):

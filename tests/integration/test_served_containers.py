@@ -18,14 +18,15 @@ pytestmark = pytest.mark.docker
 
 async def answer(address):
     """Return the first bytes of the answer to a request; none if the connection ends."""
-    reader, writer = await asyncio.open_connection(address.host, address.port)
-    try:
-        writer.write(b"HEAD / HTTP/1.0\r\n\r\n")
-        with suppress(OSError):
-            return await reader.read(4)
-        return b""
-    finally:
-        writer.transport.abort()
+    with suppress(ConnectionResetError):  # the reset may overtake the end of the handshake
+        reader, writer = await asyncio.open_connection(address.host, address.port)
+        try:
+            writer.write(b"HEAD / HTTP/1.0\r\n\r\n")
+            with suppress(OSError):
+                return await reader.read(4)
+        finally:
+            writer.transport.abort()
+    return b""
 
 
 def test_a_container_is_paused_killed_and_found_again(tmp_path):
