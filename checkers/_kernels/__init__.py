@@ -1,7 +1,7 @@
 """Kernels: the inner loops of the checkers. They take columns of integers and return codes.
 
 Each kernel is a `.py` file in Cython's pure-Python mode. Cython compiles it at installation if there is a C compiler.
-Otherwise it runs as plain Python, about 45 times slower, with the same results. The tests run both forms
+Otherwise it runs as plain Python, up to 50 times slower, with the same results. The tests run both forms
 (tests/kernel_forms.py). Rules for kernels:
 
 - One call decides all keys. The operations on a key are adjacent and sorted by invocation. Kinds are int8, ids of

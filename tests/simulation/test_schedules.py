@@ -1,4 +1,4 @@
-"""Schedules written by hand, for mistakes that random faults hardly ever show."""
+"""Fixed schedules, for mistakes that random faults hardly ever show."""
 
 from __future__ import annotations
 

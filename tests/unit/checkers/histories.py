@@ -1,4 +1,4 @@
-"""Histories written by hand: operations with their times become events in order."""
+"""Fixed histories: operations with their times become events in order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Histories of members, written by hand or random, and an oracle that tries all explanations."""
+"""Histories of members, fixed or random, and an oracle that tries all explanations."""
 
 from __future__ import annotations
 

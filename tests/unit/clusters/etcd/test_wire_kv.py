@@ -43,7 +43,7 @@ def pair(key: bytes, value: bytes) -> bytes:
     ],
 )
 def test_known_bytes(encoded: bytes, expected: str) -> None:
-    """The requests are written out by hand, with the field numbers of etcd's rpc.proto."""
+    """The requests are written out byte by byte, with the field numbers of etcd's rpc.proto."""
     assert encoded.hex() == expected
 
 

@@ -27,7 +27,7 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
     ],
 )
 def test_known_bytes(encoded: bytes, expected: str) -> None:
-    """The requests are written out by hand. A prefix is a range of keys."""
+    """The requests are written out byte by byte. A prefix is a range of keys."""
     assert encoded.hex() == expected
 
 
