@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from functools import partial
 from heapq import heappop, heappush
 from random import Random
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec import UNSET
@@ -22,7 +23,7 @@ from msgspec import UNSET
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
 from kingslayer.checkers.watches.checker import WatchChecker
-from kingslayer.errors import ContractError, Definite, OpError
+from kingslayer.errors import ContractError, Definite, OpError, UsageError
 from kingslayer.facets import FROM_NOW, Change, Watch
 from kingslayer.generator import Generator, calls, mix, on_keys, until_ok
 from kingslayer.history import History
@@ -43,6 +44,25 @@ AHEAD_MAX: Final = 10
 """How many revisions ahead a watch may start."""
 KEPT: Final = 40
 """How many revisions a compaction leaves: fewer than BACK_MAX, so some watches start too early."""
+COMPACTIONS: Final = ("behind", "newest")
+PROGRESS: Final = ("no", "yes")
+WATCHES: Final = ("short", "long")
+"""The values of the options of these names."""
+BURST_MAX: Final = 24
+REST_MAX: Final = 60
+"""With compactions=newest: how many operations a burst of writes has at most, and the rest after its compaction."""
+LONG_WATCHES: Final = 8
+LONG_S: Final = 30.0
+LONG_AHEAD_MAX: Final = 20_000
+IDLE_S: Final = 3.0
+"""With watches=long: so many run at a time, for so long, from so far ahead. They end after IDLE_S without a write."""
+
+
+class Progress(Watch, Protocol):
+    """Facet "progress": watches that also tell how far they have come."""
+
+    def watch_with_progress(self, prefix: str, start: int | None) -> AsyncIterator[Change | int]:
+        """Yield what `watch` yields, and in between revisions up to which every change has been yielded."""
 
 
 class _Put(msgspec.Struct):
@@ -81,6 +101,7 @@ class _Known:
         written: by prefix, the newest revision of an acknowledged write.
         from_now: whether the service stores no changes, so that a watch can only begin now.
         expires: whether the service drops old changes by itself, so that nobody asks for a compaction.
+        watching: how many watches run.
     """
 
     def __init__(self) -> None:
@@ -90,6 +111,7 @@ class _Known:
         self.written: dict[str, int] = {}
         self.from_now = False
         self.expires = False
+        self.watching = 0
 
     def refused(self, observed: Any) -> None:
         """Note what the error of a watch or a compaction tells about the changes that the service stores."""
@@ -114,11 +136,11 @@ class _Known:
 class WatchClient(FacetClient):
     """Does the operations put, delete, revision, compact and watch."""
 
-    _facet: Watch
+    _facet: Progress  # a Watch will do without `with_progress`
 
-    def __init__(self, facet: Watch, known: _Known) -> None:
+    def __init__(self, facet: Watch, known: _Known, with_progress: bool = False) -> None:
         super().__init__(facet)
-        self._known = known
+        self._known, self._with_progress = known, with_progress
 
     async def invoke(self, call: Call) -> Any:
         """Do one call.
@@ -126,10 +148,15 @@ class WatchClient(FacetClient):
         Returns:
             put: {"value", "revision"}; delete: {"revision"}; revision, compact: a revision;
             watch: {"changes": [[revision, key, value], …]}, without the value if the service does not tell it. There
-            may also be "late", the changes after the cancellation, and "ended", the reason if the watch ended early.
+            may also be "late", the changes after the cancellation, and "ended", the reason if the watch ended early,
+            and "progress": [[number of changes before it, revision], …].
         """
         if call.f == "watch":
-            return await self._watch(call.key, **call.value)
+            self._known.watching += 1
+            try:
+                return await self._watch(call.key, **call.value)
+            finally:
+                self._known.watching -= 1
         if call.f == "put":
             revision = await self._facet.put(call.key, call.value)
             self._known.wrote(call.key, revision)
@@ -157,9 +184,13 @@ class WatchClient(FacetClient):
         """Collect changes for `seconds`; with `until`, up to that revision, which must come in time."""
         found: dict[str, Any] = {"changes": []}
         changes = found["changes"]
+        watch = self._facet.watch_with_progress if self._with_progress else self._facet.watch
         try:
-            async with asyncio.timeout(seconds):
-                async for change in self._facet.watch(prefix, start):
+            async with asyncio.timeout(seconds) as limit, self._ended_when_idle(limit, seconds):
+                async for change in watch(prefix, start):
+                    if isinstance(change, int):
+                        found.setdefault("progress", []).append([len(changes), change])
+                        continue
                     changes.append(_recorded(change))
                     if until is not None and change.revision >= until:
                         break
@@ -182,6 +213,24 @@ class WatchClient(FacetClient):
             raise Definite(f"the watch did not reach revision {until} within {seconds:g} s")
         return found
 
+    @contextlib.asynccontextmanager
+    async def _ended_when_idle(self, limit: asyncio.Timeout, seconds: float) -> AsyncIterator[None]:
+        """End a long watch when no client learns of a new revision any more, as at the end of a run."""
+
+        async def end() -> None:
+            before = -1
+            while before != (before := self._known.newest):
+                await asyncio.sleep(IDLE_S)
+            if not limit.expired():
+                limit.reschedule(0)
+
+        task = asyncio.create_task(end()) if seconds > IDLE_S else None
+        try:
+            yield
+        finally:
+            if task:
+                task.cancel()
+
 
 def _recorded(change: Change) -> list[Any]:
     """Return a change as the history records it."""
@@ -189,24 +238,48 @@ def _recorded(change: Change) -> list[Any]:
     return [change.revision, change.key, *told]
 
 
+def _some_key(random: Random) -> str:
+    return f"{random.choice(PREFIXES)}{random.randrange(KEYS_PER_PREFIX)}"
+
+
 class WatchWorkload:
-    """About half of the operations are writes, of unique values, and half are watches."""
+    """About half of the operations are writes, of unique values, and half are watches.
+
+    Args:
+        options: compactions: with "newest", writes come in bursts. After each one, a compaction keeps only the newest
+            revision, and nobody writes for a while. progress: with "yes", watches ask for progress notifications.
+            watches: with "long", a few watches outlast the faults, all other clients write, and nothing is compacted.
+    """
 
     name = "watch"
     summary = "clients watch keys while others write them; a watch must deliver every change once and in order"
     facets: Sequence[str] = ("watch",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({})
+    options: Mapping[str, Sequence[str]] = MappingProxyType(
+        {"compactions": COMPACTIONS, "progress": PROGRESS, "watches": WATCHES}
+    )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._known = _Known()
         self._values = itertools.count(1)
+        self._in_bursts = options.get("compactions") == "newest"
+        self._is_long = options.get("watches") == "long"
+        if self._is_long and self._in_bursts:
+            raise UsageError("with watches=long, nothing is compacted", "leave out compactions=newest")
+        self._coming: list[Callable[[Random], Call]] = []
+        self._with_progress = options.get("progress") == "yes"
+        if self._with_progress:
+            self.facets = ("progress",)
 
     def client(self, facet: Watch) -> Client:
         """Return a client of one watch facet."""
-        return WatchClient(facet, self._known)
+        return WatchClient(facet, self._known, self._with_progress)
 
     def generator(self) -> Generator:
         """Return the mix of operations, without end."""
+        if self._is_long:
+            return calls(self._beside_long)
+        if self._in_bursts:
+            return calls(self._of_burst)
         return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._look))
 
     def final(self) -> Generator:
@@ -221,8 +294,30 @@ class WatchWorkload:
         """Check the watches, and that they reach the newest change in the end."""
         return (REVISIONS_GROW, WatchChecker(), Liveness(("watch",), STUCK_S))
 
+    def _beside_long(self, random: Random) -> Call:
+        """Return a write; or sometimes, while there are too few, a long watch."""
+        known = self._known
+        if known.watching >= LONG_WATCHES or random.random() >= 0.05:
+            return self._write(random)
+        call = self._watch(random)
+        start = call.value["start"]
+        if start is not None and start > known.newest + 1:
+            start += random.randrange(LONG_AHEAD_MAX)
+        return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
+
+    def _of_burst(self, random: Random) -> Call:
+        """Return the next operation of a burst, its compaction, and the rest. Many writes are deletions."""
+        if not self._coming:
+            burst = random.choices((self._write, self._delete, self._watch), k=random.randint(1, BURST_MAX))
+            look = partial(self._look, kept=0, share=1.0)
+            self._coming = [*burst, self._watch, look, *[self._watch] * random.randint(0, REST_MAX)]
+        return self._coming.pop(0)(random)
+
+    def _delete(self, random: Random) -> Call:
+        return Call("delete", _some_key(random))
+
     def _write(self, random: Random) -> Call:
-        key = f"{random.choice(PREFIXES)}{random.randrange(KEYS_PER_PREFIX)}"
+        key = _some_key(random)
         return Call("delete", key) if random.random() < 0.2 else Call("put", key, next(self._values))
 
     def _watch(self, random: Random) -> Call:
@@ -239,9 +334,10 @@ class WatchWorkload:
         start = None if known.from_now else random.choice(starts)
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
-    def _look(self, random: Random) -> Call:
-        revision = self._known.newest - KEPT
-        if revision > self._known.compacted and not self._known.from_now and random.random() < 0.3:
+    def _look(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:
+        """Ask for the newest revision; or, in this share of the calls, compact all but the `kept` ones before it."""
+        revision = self._known.newest - kept
+        if revision > self._known.compacted and not self._known.from_now and random.random() < share:
             if not self._known.expires:
                 return Call("compact", None, revision)
             self._known.compacted = revision  # or watches would start ever further back, and not catch up in time

@@ -29,13 +29,16 @@ class WatchChecker:
       changes that came after the watch was cancelled. A change without a value is one whose value the watch does not
       deliver. A watch that failed and `observed` a revision was refused because its start is compacted. One that
       `observed` "now" was refused because the service only has watches from now. One that `observed` {"from"} was
-      refused by a service that may drop old changes at any time, which is never an anomaly.
+      refused by a service that may drop old changes at any time, which is never an anomaly. "progress" has the
+      progress notifications: [[number of changes before it, revision], …].
 
     Detects:
 
     - "out of order", "delivered twice", "before its start", "of another prefix", "after its cancel".
     - "missed change": a watch did not deliver a change between its start and its last change, although the change was
       acknowledged, or another watch delivered it. So a watch that starts where another one ended skips nothing.
+    - A progress notification counts as the last change of its revision: a change up to it that comes later is "out of
+      order", and one that never comes is a "missed change".
     - "wrong value": a watch delivered another value than the one put at that revision. "watches disagree".
     - "change never made": nobody wrote the change, or not before it was delivered, or it has another revision.
     - "revision went back": a later write or look has no greater revision. "revision given twice".
@@ -56,7 +59,8 @@ class WatchChecker:
     - A write certainly happened at a revision if it was acknowledged there, or if a watch delivered a change that this
       write alone explains. A write of unknown outcome may have happened at any revision, or never.
     - A watch must deliver every change of its prefix from its start up to the last change that it delivered. So a
-      change in that range that certainly happened and was not delivered is a gap.
+      change in that range that certainly happened and was not delivered is a gap. A progress notification extends the
+      range to its revision, because it promises that no change up to that revision is still to come.
     - The service may refuse a start only if a compaction beyond it may have happened by then. It may refuse "now" if
       any compaction may have happened, because the node may be behind.
     """
@@ -76,6 +80,7 @@ class WatchChecker:
             *rules.as_asked(watches),
             *known.findings,
             *rules.without_gaps(watches, known),
+            *rules.true_progress(watches, known),
             *rules.until_cancelled(watches),
             *rules.refused_for_a_reason(watches),
             *rules.revisions_grow(watches, known),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Final
@@ -51,6 +51,7 @@ class Watch(msgspec.Struct, frozen=True, gc=False):
         changes: the changes that it delivered, in the order of their arrival, each as [revision, key, value], or as
             [revision, key] where the watch does not deliver values.
         late: likewise, the changes that came after the watch was cancelled.
+        progress: its progress notifications, each with the number of changes before it, and its revision.
     """
 
     operation: Operation
@@ -58,6 +59,7 @@ class Watch(msgspec.Struct, frozen=True, gc=False):
     start: int | None
     changes: list[list[Any]]
     late: list[list[Any]]
+    progress: Sequence[tuple[int, int]] = ()
 
 
 @dataclass(frozen=True)
@@ -72,6 +74,7 @@ class WatchHistory:
         writes: in the order of their invocations.
         watches: those that delivered a change, in the order of their completions.
         late: those that delivered a change after they were cancelled.
+        notified: those with a progress notification.
         refused: those whose start is compacted, in the order of their completions.
         looks: each `revision` that succeeded, with its answer.
         compactions: of each that may have happened, the place of its invocation in History.events, and its revision.
@@ -84,6 +87,7 @@ class WatchHistory:
     writes: list[Write] = field(default_factory=list)
     watches: list[Watch] = field(default_factory=list)
     late: list[Watch] = field(default_factory=list)
+    notified: list[Watch] = field(default_factory=list)
     refused: list[Watch] = field(default_factory=list)
     looks: list[tuple[Operation, int]] = field(default_factory=list)
     compactions: list[tuple[int, int]] = field(default_factory=list)
@@ -228,7 +232,12 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
             raise TypeError(change)
         _revision(change[0])
         _text(change[1])
-    watch = Watch(operation, prefix, start, changes, late)
+    progress = [(_revision(count), _revision(revision)) for count, revision in completion.value.get("progress", ())]
+    if not all(0 <= count <= len(changes) for count, _ in progress):
+        raise ValueError(progress)
+    watch = Watch(operation, prefix, start, changes, late, progress)
+    if progress:
+        found.notified.append(watch)
     if changes:
         found.watches.append(watch)
     if late:

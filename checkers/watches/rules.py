@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -86,11 +87,13 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
             owed = {(revision, deliveries.keys[key]) for revision, key in changes}
             missed = owed.difference((revision, key) for revision, key, *_ in watch.changes)
             if missed:
-                yield _missed(known, watch, min(missed), int(deliveries.newest[at]))
+                yield _missed(
+                    known, watch, min(missed), f"delivered changes up to revision {deliveries.newest[at]}, but not"
+                )
 
 
-def _missed(known: KnownChanges, watch: Watch, change: Change, last: int) -> Finding:
-    """Return the finding of a change that a watch did not deliver, although it delivered a later one."""
+def _missed(known: KnownChanges, watch: Watch, change: Change, but: str) -> Finding:
+    """Return the finding of a change that a watch did not deliver, although it came further, as `but` says."""
     revision, key = change
     write = known.acknowledged.get(change)
     if write is not None:
@@ -100,10 +103,40 @@ def _missed(known: KnownChanges, watch: Watch, change: Change, last: int) -> Fin
         other = known.delivered[change][0]
         proof, why = other.operation, f", which {watching(other)} delivered"
     missing = f"the change of {key} at revision {revision}{why}"
-    summary = f"{watching(watch)} delivered changes up to revision {last}, but not {missing}"
+    summary = f"{watching(watch)} {but} {missing}"
     gap = f"But change {revision} is missing, although it is about {key}, which this client watched."
     events = events_of(watch.operation, proof)
     return Finding("missed change", summary, events, watch.prefix, wrong=watch.operation, why=gap)
+
+
+def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Finding]:
+    """When a watch notifies of its progress, it has delivered every change up to that revision."""
+    prefixes = {watch.prefix for watch in history.notified}
+    due = {prefix: sorted(each for each in known.explained if each[1].startswith(prefix)) for prefix in prefixes}
+    for watch in history.notified:
+        if finding := _after_progress(watch):
+            yield finding
+            continue
+        # `without_gaps` judges what lies before the last change
+        delivered = {(revision, key) for revision, key, *_ in watch.changes}
+        if bounds := [*(revision for revision, _ in delivered), *([] if watch.start is None else [watch.start])]:
+            told, changes = max(revision for _, revision in watch.progress), due[watch.prefix]
+            owed = changes[bisect_left(changes, (max(bounds), "")) : bisect_left(changes, (told + 1, ""))]
+            if missed := next((change for change in owed if change not in delivered), None):
+                yield _missed(known, watch, missed, f"told of its progress to revision {told}, but had not delivered")
+
+
+def _after_progress(watch: Watch) -> Finding | None:
+    """Return the finding of the first change that came after a progress notification that covers it."""
+    notifications, told = sorted(watch.progress, reverse=True), BEFORE_ALL
+    for count, (revision, key, *_) in enumerate(watch.changes):
+        while notifications and notifications[-1][0] <= count:
+            told = max(told, notifications.pop()[1])
+        if revision <= told:
+            delivered = f"{watching(watch)} delivered the change of {key} at revision {revision}"
+            summary = f"{delivered} after it had told of its progress to revision {told}"
+            return Finding("out of order", summary, watch.operation.events, watch.prefix)
+    return None
 
 
 def refused_for_a_reason(history: WatchHistory) -> Iterator[Finding]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
+from random import Random
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -29,6 +30,9 @@ ELECTION_TIMEOUT_MS: Final = 1000
 STARTED_TIMEOUT_S: Final = 10.0
 HEALTHY_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 0.5
+
+SMALL: Final = "small"
+"""The value of the option `settings` with which rare work is done often, and in many steps."""
 
 _SURROUNDINGS: Final = (
     "no space left|read-only file system|input/output error|too many open files|cannot allocate memory|"
@@ -77,7 +81,11 @@ class Etcd(MemberChanges, UpgradeSystem):
     versions = VERSIONS
     oldest = OLDEST
     program = PROGRAM
-    options: ClassVar = {"reads": ("linearizable", "serializable"), "fsync": ("on", "off"), "settings": SETTINGS}
+    options: ClassVar = {
+        "reads": ("linearizable", "serializable"),
+        "fsync": ("on", "off"),
+        "settings": (*SETTINGS, SMALL),
+    }
     tunable: ClassVar = {
         "snapshot-count": (10, 100, 1000),
         "heartbeat-interval": (20, 50, 100),
@@ -101,6 +109,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         "transactions": "EtcdTransactions",
         "keyspace": "EtcdKeyspace",
         "revisions": "EtcdRevisions",
+        "progress": "EtcdProgress",
     }
     port = CLIENT_PORT
     extra = "etcd"
@@ -118,6 +127,18 @@ class Etcd(MemberChanges, UpgradeSystem):
         super().__init__(version, options)
         if self.chosen["fsync"] == "off" and not self.is_at_least(3, 5):
             raise UsageError(f"etcd {self.version} cannot run without fsync", "choose version 3.5 or later")
+        if self.chosen["settings"] == SMALL:
+            random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
+            self.drawn = {name: random.choice(values) for name, values in self._small().items()}
+
+    def _small(self) -> dict[str, Sequence[object]]:
+        """Return the values from which `settings=small` draws, as far as this version has the flags."""
+        prefix = "" if self.is_at_least(3, 6) else "experimental-"
+        small: dict[str, Sequence[object]] = {"heartbeat-interval": (50,), "election-timeout": (300,)}
+        small[f"{prefix}compaction-batch-limit"] = (1, 1, 10)
+        if self.is_at_least(3, 5, 14):
+            small[f"{prefix}snapshot-catchup-entries"] = (10, 100)
+        return {**self.tunable, **small}
 
     def _install(self) -> Installed:
         return install(self.version)

@@ -44,12 +44,17 @@ class EtcdWatch(Connection):
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch on a new stream."""
+        async for item in self._watch(prefix, start, asks_progress=False):
+            if isinstance(item, Change):
+                yield item
+
+    async def _watch(self, prefix: str, start: int | None, *, asks_progress: bool) -> AsyncIterator[Change | int]:
         self._drop_stream()
         metadata = await self.metadata()
         watching = self._watching = _Watching(self.channel.stream_stream(wire.WATCH)(metadata=metadata), prefix, start)
         try:
-            async for change in watching.changes():
-                yield change
+            async for item in watching.changes(asks_progress):
+                yield item
         except Definite as error:
             self.forget_stale_token(str(error))
             raise
@@ -87,8 +92,8 @@ class _Watching:
         self._reader = asyncio.create_task(self._read())
         self._id = 0
 
-    async def changes(self) -> AsyncIterator[Change]:
-        """Yield the changes as they arrive."""
+    async def changes(self, asks_progress: bool) -> AsyncIterator[Change | int]:
+        """Yield changes and progress notifications as they arrive. One may be asked for after each other reply."""
         await self._write(self._request)
         while True:
             reply = await self._next()
@@ -102,6 +107,10 @@ class _Watching:
                     message = f"compacted: revisions before {reply.compacted} no longer exist"
                     raise Definite(message, observed=reply.compacted)
                 raise Definite(f"the server ended the watch: {reply.reason}")
+            if reply.progress:
+                yield reply.progress
+            elif asks_progress:
+                await self._write(wire.progress_request())
 
     async def cancel(self) -> Sequence[Change]:
         """Cancel the watch, and return the changes that arrive after the server confirmed it.

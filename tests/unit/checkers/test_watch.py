@@ -233,6 +233,52 @@ def test_each_anomaly_and_its_valid_twin(kind: str, bad: list[Did], good: list[D
     assert verdict_of(good).status == "valid"
 
 
+@pytest.mark.parametrize(
+    ("kind", "bad", "good", "summary"),
+    [
+        (
+            "out of order",
+            watch(1, C1, C2, progress=[[1, 2]]),
+            watch(1, C1, C2, progress=[[0, 0], [1, 1], [2, 2], [2, 1]]),
+            "delivered the change of a/2 at revision 2 after it had told of its progress to revision 2",
+        ),
+        (
+            "missed change",
+            watch(None, C1, progress=[[1, 2]]),
+            watch(None, C1, progress=[[1, 1]]),
+            "told of its progress to revision 2, but had not delivered the change of a/2 at revision 2",
+        ),
+        ("missed change", watch(3, progress=[[0, 3]]), watch(None, progress=[[0, 3]]), "a/1 at revision 3"),
+        ("missed change", watch(3, progress=[[0, 9]]), watch(4, progress=[[0, 9]]), "a/1 at revision 3"),
+        ("missed change", watch(1, progress=[[0, 3]]), watch(1, prefix="b/", progress=[[0, 3]]), "a/1 at revision 1"),
+    ],
+)
+def test_a_false_progress_notification_and_its_valid_twin(kind: str, bad: Did, good: Did, summary: str) -> None:
+    """A notification promises the changes of the watch's prefix, from its start up to its revision, and no others."""
+    (anomaly,) = verdict_of([ONE, TWO, THREE, bad]).anomalies
+    assert (anomaly.kind, summary in anomaly.summary) == (kind, True)
+    assert verdict_of([ONE, TWO, THREE, good]).status == "valid"
+
+
+def test_random_progress_notifications_get_the_oracles_verdict() -> None:
+    """Checker and oracle agree on small histories in which watches tell of any progress."""
+    rng, changed = random.Random(1), 0
+    for _ in range(500):
+        items = small(rng)
+        before = verdict_of(items).status
+        for answer in (item.answer for item in items if (item.f, item.kind) == ("watch", "ok")):
+            answer["progress"] = [[rng.randint(0, len(answer["changes"])), rng.randrange(4)]]
+        changed += verdict_of(items).status != before
+    assert changed > 20
+
+
+@pytest.mark.parametrize("progress", [3, [3], [[2, 1]], [[-1, 1]], [[0, "1"]]])
+def test_a_malformed_progress_notification_is_refused(progress: Any) -> None:
+    """It has a place among the changes, and a revision."""
+    with pytest.raises(HistoryError):
+        WatchChecker().check(history([ONE, watch(1, C1, progress=progress)]))
+
+
 def test_a_change_that_nobody_made_is_no_gap() -> None:
     """A watch need not deliver a change that nobody made. The watch that does deliver it is the anomaly."""
     items = [ONE, THREE, watch(1, C1, [2, "a/2", 12], C3), watch(1, C1, C3)]

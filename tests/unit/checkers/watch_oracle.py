@@ -171,9 +171,16 @@ def _delivered_rightly(item: Did, changes: list[list[Any]], facts: dict[tuple[in
         return False
     if len(set(places)) < len(places) or [place[0] for place in places] != sorted(place[0] for place in places):
         return False
-    if not places:
+    if not places and item.value["start"] is None:
         return True
     start = item.value["start"] if item.value["start"] is not None else places[0][0]
+    for count, told in item.answer.get("progress", ()):
+        if any(
+            start <= at <= told and key.startswith(item.key) and (at, key) not in places[:count] for at, key in facts
+        ):
+            return False
+    if not places:
+        return True
     if places[0][0] < start or not all(key.startswith(item.key) for _, key in places):
         return False
     return all(

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from kingslayer.errors import ContractError, Definite, Indefinite
+from kingslayer.errors import ContractError, Definite, Indefinite, UsageError
 from kingslayer.facets import FROM_NOW, Change
 from kingslayer.op import Call
 from kingslayer.workloads.watch import KEPT, PREFIXES, WatchWorkload
@@ -88,6 +88,43 @@ def test_what_comes_after_the_cancel_is_told_apart() -> None:
     facet = Scripted(CHANGES[:1])
     facet.late = CHANGES[1:]
     assert done(facet, WATCH) == {"changes": [[8, "a/1", 3]], "late": [[9, "a/2", None]]}
+
+
+def test_progress_notifications_are_recorded_with_their_place() -> None:
+    """They come from a facet of their own."""
+
+    class Notifying(Scripted):
+        watch_with_progress = Scripted.watch
+
+    workload = WatchWorkload({"progress": "yes"})
+    found = done(Notifying((7, CHANGES[0], 8)), WATCH, workload)
+    assert (workload.facets, found) == (("progress",), {"changes": [[8, "a/1", 3]], "progress": [[0, 7], [1, 8]]})
+
+
+def test_writes_in_bursts_are_compacted_to_the_newest_revision() -> None:
+    """Many of them are deletions, and mostly a rest follows the compaction."""
+    workload = WatchWorkload({"compactions": "newest"})
+    done(Scripted(), Call("revision"), workload)
+    calls = [call for _, call in asked(workload.generator(), 2000)]
+    count = Counter(call.f for call in calls)
+    assert {call.value for call in calls if call.f == "compact"} == {100}
+    assert count["delete"] > count["put"] > count["compact"] > 20
+    rests = [{call.f for call in calls[at + 1 : at + 11]} for at, call in enumerate(calls) if call.f == "compact"]
+    assert rests.count({"watch"}) > len(rests) / 2
+
+
+def test_long_watches_run_beside_writes_and_end_when_nothing_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some begin far ahead. Nothing is compacted, so the other option is refused."""
+    workload = WatchWorkload({"watches": "long"})
+    calls = [call for _, call in asked(workload.generator(), 2000)]
+    assert {call.f for call in calls} == {"put", "delete", "watch"}
+    watches = [call.value for call in calls if call.f == "watch"]
+    assert max(each["start"] or 0 for each in watches) > 1000
+    monkeypatch.setattr("kingslayer.workloads.watch.IDLE_S", 0.001)
+    found = done(Scripted(CHANGES[:1]), Call("watch", "a/", watches[0] | {"seconds": 1e6}), workload)
+    assert found == {"changes": [[8, "a/1", 3]]}
+    with pytest.raises(UsageError, match="nothing is compacted"):
+        WatchWorkload({"watches": "long", "compactions": "newest"})
 
 
 def test_a_stream_that_breaks_leaves_what_it_had_delivered() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.clusters.systems.etcd.wire.kv import after
+from kingslayer.clusters.systems.etcd.wire.kv import after, revision_of
 from kingslayer.clusters.systems.etcd.wire.protobuf import field, fields, last_bytes, last_integer, message
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
@@ -30,6 +30,7 @@ class WatchReply(NamedTuple):
         compacted: the oldest revision that still exists, if the watch ended because its start was older; else 0.
         reason: why the watch ended, if the server says so.
         events: changes, in the order of their revisions.
+        progress: if it is a progress notification, the revision up to which all changes were sent; else 0.
     """
 
     watch: int
@@ -38,6 +39,7 @@ class WatchReply(NamedTuple):
     compacted: int
     reason: str
     events: Sequence[Event]
+    progress: int = 0
 
 
 def create_request(prefix: bytes, start: int | None) -> bytes:
@@ -54,6 +56,11 @@ def create_request(prefix: bytes, start: int | None) -> bytes:
 def cancel_request(watch: int) -> bytes:
     """Return a WatchRequest that ends the watch of this number."""
     return field(2, field(1, watch))
+
+
+def progress_request() -> bytes:
+    """Return a WatchRequest that asks up to which revision all changes were sent."""
+    return field(3, b"")
 
 
 def watch_reply(reply: bytes) -> WatchReply:
@@ -75,7 +82,8 @@ def watch_reply(reply: bytes) -> WatchReply:
                 canceled = bool(value)
             elif number == 5:
                 compacted = value
-    return WatchReply(watch, created, canceled, compacted, reason, events)
+    progress = 0 if events or created or canceled or compacted else revision_of(reply)
+    return WatchReply(watch, created, canceled, compacted, reason, events, progress)
 
 
 def _event(data: bytes) -> Event:

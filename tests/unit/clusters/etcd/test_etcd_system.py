@@ -45,6 +45,20 @@ def test_a_wrong_way_to_read_is_refused_before_anything_starts() -> None:
     assert "linearizable, serializable" in caught.value.hint
 
 
+@pytest.mark.parametrize(
+    ("version", "flags"),
+    [
+        ("3.5.1", {"experimental-compaction-batch-limit"}),
+        ("3.5.16", {"experimental-compaction-batch-limit", "experimental-snapshot-catchup-entries"}),
+        ("3.7.1", {"compaction-batch-limit", "snapshot-catchup-entries"}),
+    ],
+)
+def test_small_settings_have_only_flags_that_the_version_knows(version: str, flags: set[str]) -> None:
+    """The seed decides their values."""
+    first, second = (Etcd(version, {"settings": "small", "seed": 1}).drawn for _ in range(2))
+    assert (first.keys() - Etcd.tunable.keys(), first) == (flags, second)
+
+
 def test_options_of_others_are_left_alone() -> None:
     """etcd ignores the options of the workload."""
     assert Etcd("3.4.23", {"keys": 5, "reads": "serializable"}).version == "3.4.23"

@@ -24,6 +24,7 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
         (watch_wire.create_request(b"a/", 5), "0a0a0a02612f120261301805"),
         (watch_wire.create_request(b"", 1), "0a080a010012010018" + "01"),
         (watch_wire.cancel_request(0), "12020800"),
+        (watch_wire.progress_request(), "1a00"),
     ],
 )
 def test_known_bytes(encoded: bytes, expected: str) -> None:
@@ -47,6 +48,13 @@ def test_a_reply_about_the_watch_itself() -> None:
     assert watch_wire.watch_reply(message((3, 1))) == WatchReply(0, True, False, 0, "", [])
     ended = message((2, 1), (4, 1), (5, 300), (6, b"compacted"))
     assert watch_wire.watch_reply(ended) == WatchReply(1, False, True, 300, "compacted", [])
+
+
+def test_only_a_bare_header_is_a_progress_notification() -> None:
+    """The header of any other reply may be ahead of the changes that were sent."""
+    header = (1, message((3, 99)))
+    assert watch_wire.watch_reply(message(header)).progress == 99
+    assert [watch_wire.watch_reply(message(header, (number, 1))).progress for number in (3, 4, 5)] == [0, 0, 0]
 
 
 @given(st.binary(max_size=200))
