@@ -96,6 +96,14 @@ def choose_during(random: Random, weights: Mapping[During, int]) -> During:
     return random.choices(list(weights), list(weights.values()))[0]
 
 
+async def administer(cluster: Cluster, name: str, action: str) -> None:
+    """Ask a server under a fault for an action of the family admin, whatever comes of it."""
+    system = cluster.system
+    assert isinstance(system, HasAdministration)
+    with contextlib.suppress(Exception):  # it may die in the middle of any answer
+        await system.actions[action](system, cluster.nodes[name])
+
+
 class Stage(NamedTuple):
     """What is armed until a share of the wait is over. See parts.Points.arm."""
 
@@ -239,10 +247,7 @@ class AtPoint:
             self._work = {name: asyncio.create_task(work(name)) for name in self._params.nodes}
 
     async def _administer(self, name: str) -> None:
-        system = self._cluster.system
-        assert isinstance(system, HasAdministration)
-        with contextlib.suppress(Exception):  # its server may die in the middle of any answer
-            await system.actions[self._during](system, self._cluster.nodes[name])
+        await administer(self._cluster, name, self._during)
 
     async def _end_work(self) -> None:
         """Stop waiting for servers that may never answer. A start without a hit goes on: it may be half-way."""

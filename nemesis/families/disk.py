@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 from collections.abc import Callable, Sequence
 from random import Random
@@ -13,6 +14,7 @@ import msgspec
 from kingslayer.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import every, require_running, restart_dead, signal_servers, until, wait_states
+from kingslayer.nemesis.points import administer
 from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.parts import WriteTest
 from kingslayer.protocols import Cluster
@@ -21,6 +23,8 @@ Trouble = Literal["full", "read-only", "slow"]
 TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
 ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 """The error of a write during each trouble."""
+ASK_S: Final = 1.0
+"""How long the fault waits for the work that it asks of a server."""
 HINT: Final = "report this with the kernel's version"
 
 
@@ -30,10 +34,12 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
     Attributes:
         trouble: full, read-only (also for files that are open), or slow.
         hold_ms: how long each flush is delayed, 20 to 2000. For slow disks only.
+        during: an action of the family admin that is asked of the servers in trouble, if the system has it.
     """
 
     trouble: Trouble
     hold_ms: float = 0.0
+    during: Literal["work", "defragment", "snapshot"] = "work"
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -65,6 +71,11 @@ class Disk:
             await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._hit), trouble)
         else:
             await every((nodes[name].disk.fail(trouble) for name in self._hit), trouble)
+        if (during := self._params.during) not in getattr(self._cluster.system, "actions", ()):
+            return {"nodes": list(self._hit)} | ({} if during == "work" else {"during": "work"})
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                await asyncio.gather(*(administer(self._cluster, name, during) for name in self._hit))
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:

@@ -22,12 +22,14 @@ BECAME_LEADER: Final = "became leader"
 LOST_LEADERSHIP: Final = "lost leadership"
 ELECTION: Final = "election"
 LOG_LINE: Final = "log line"
+SETTLED: Final = "settled"
 
 MOMENTS: Final[Mapping[str, str]] = {
     BECAME_LEADER: "a node reports that it is the leader, and was not before, or was in an earlier term",
     LOST_LEADERSHIP: "a node that was the leader reports that it is not",
     ELECTION: "a node becomes a candidate, or no longer knows the leader that it knew",
     LOG_LINE: "a new line in a node's log matches `pattern`",
+    SETTLED: "every node has answered since the wait began, and one is the leader",
 }
 
 FAST_POLL_S: Final = 0.02
@@ -51,7 +53,7 @@ class Moment:
 
 def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
     """Return whether the change between two statuses of a node is a moment. Without a status before, there is none."""
-    if before is None:
+    if before is None or moment == SETTLED:
         return False
     if moment == BECAME_LEADER:
         return now.role == "leader" and (before.role, before.term) != (now.role, now.term)
@@ -74,13 +76,19 @@ class MomentWatcher:
         self._logs = logs
         self._last: dict[str, NodeStatus] = {}
         self._waiting: dict[asyncio.Future[Moment], str] = {}
+        self._answered: dict[asyncio.Future[Moment], set[str]] = {}
         self._hurry = asyncio.Event()
 
     def report(self, node: str, status: NodeStatus) -> None:
         """Take a node's newest status."""
         before, self._last[node] = self._last.get(node), status
         for found, moment in self._waiting.items():
-            if not found.done() and moment != LOG_LINE and has_come(moment, before, status):
+            self._answered[found].add(node)
+            if moment == SETTLED:
+                is_there = status.role == "leader" and self._answered[found] >= self._nodes.keys()
+            else:
+                is_there = moment != LOG_LINE and has_come(moment, before, status)
+            if is_there and not found.done():
                 said = {"role": status.role, "term": status.term, "leader": status.leader}
                 found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
 
@@ -100,12 +108,12 @@ class MomentWatcher:
         state the cluster was then.
         """
         found: asyncio.Future[Moment] = asyncio.get_running_loop().create_future()
-        self._waiting[found] = when.moment
+        self._waiting[found], self._answered[found] = when.moment, set()
         self._hurry.set()
         try:
             return await (self._log_line(re.compile(when.pattern)) if when.moment == LOG_LINE else found)
         finally:
-            del self._waiting[found]
+            del self._waiting[found], self._answered[found]
             if not self._waiting:
                 self._hurry.clear()
 

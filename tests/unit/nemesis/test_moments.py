@@ -11,6 +11,7 @@ import pytest
 
 from kingslayer.capabilities import NodeStatus
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
+from kingslayer.config import When
 from kingslayer.errors import Definite
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import MomentWatcher, Nemesis
@@ -69,6 +70,20 @@ def on_cluster(story: Callable[[Cluster, Nemesis, MomentWatcher], Awaitable[None
             await cluster.down()
 
     asyncio.run(whole())
+
+
+def test_a_cluster_has_settled_when_all_have_answered_and_one_leads() -> None:
+    """Answers from before the wait do not count: such a node may be dead by now."""
+
+    async def story(cluster: Cluster, nemesis: Nemesis, watcher: MomentWatcher) -> None:
+        watcher.report("n3", FOLLOWS)
+        waiting = asyncio.create_task(watcher.wait(When(moment="settled", lasts_s=1)))
+        for node, status in (("n1", FOLLOWS), ("n2", LEADS), ("n2", RUNS), ("n3", LOST), ("n2", AGAIN)):
+            await asyncio.sleep(0)
+            watcher.report(node, status)
+        assert ((await waiting).node, (await waiting).said["term"]) == ("n2", AGAIN.term)
+
+    on_cluster(story)
 
 
 def test_the_fault_hits_whom_the_moment_was_seen_on() -> None:
