@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -16,6 +16,8 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.config import RunConfig
 from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
+from kingslayer.format_version import stamped
+from kingslayer.harness.batch.hunt import styles
 from kingslayer.harness.batch.hunt.mixes import mix_file
 from kingslayer.harness.batch.night.published import why_unpromised
 from kingslayer.harness.batch.outcome import Outcome
@@ -27,24 +29,14 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.schedule.language import SUFFIX
-from kingslayer.nemesis.schedule.run_plan import GROUPS, expand
+from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, plan_run
 
 T = TypeVar("T")
 
-VALUES: Final[Mapping[str, Sequence[float]]] = {
-    "nodes": (1, 1, 3, 3, 3, 3, 5),
-    "concurrency": (6, 20, 20, 60),
-    "rate": (100.0, 300.0, 1000.0),
-    "op_timeout": (0.3, 1.0, 1.0, 3.0, 8.0),
-    "interval": (2.0, 2.0, 3.0, 6.0),
-}
-"""The options of a run that a hunt varies. A value that stands twice comes twice as often."""
-FAULTS: Final = 4
-"""A run has time for so many."""
-OF_SYSTEMS: Final = ("settings", "entries")
-OF_WORKLOADS: Final = ("keys", "hot_keys", "old_reads")
-"""The options that it varies, of shipped systems and of workloads. None of their values weakens a promise.
-The default, which everybody tests, comes half as often as another value."""
+OUTWAITING_S: Final = (1.0, 8.0, 8.0)
+"""The timeouts where something expires: mostly, a client waits for longer than its own lease lives."""
+WEIGHTS: Final = {"watch": 8, "keyspace": 2, "lock": 3}
+"""Of workloads; the others have 1. Those that learn each revision notice any write that is lost or repeated."""
 NONE: Final = "none"
 DRAWS_MAX: Final = 50
 
@@ -92,9 +84,9 @@ class Chooser:
         self._session = None
         with place.checking():
             self._session = session.Session.find(first)
-        self._varied = {key: values for key, values in VALUES.items() if key not in self._given}
+        self._varied = [key for key in styles.MIX.values if key not in self._given]
         if first.hosts or node_count(first.system):
-            self._varied.pop("nodes", None)
+            self._varied = [key for key in self._varied if key != "nodes"]
         self._offered = getattr(system, "options", {}) if first.system in SYSTEMS else {}
         names = hunt.workloads or session.workloads_for_bug(system, first.options.get("bug")) or ["register"]
         self.workloads = self._possible(names, lambda name: self._plain(first, name), is_named=bool(hunt.workloads))
@@ -175,13 +167,21 @@ class Chooser:
         seed = first_seed + number
         random = Random(f"hunt-{seed}")  # noqa: S311 - reproducible, not secret
         bag = [name for name in self.families for _ in range(_weight(name))]
-        workload = _in_rounds(self.workloads, f"workloads-{first_seed}", number)
+        weighted = [name for name in self.workloads for _ in range(WEIGHTS.get(name, 1))]
+        workload = _in_rounds(weighted, f"workloads-{first_seed}", number)
         main = _in_rounds(bag, f"faults-{first_seed}", number)
         for _ in range(DRAWS_MAX):
-            config = self._settings(random, workload, seed)
+            style = styles.MIX if main == NONE else styles.choose_style(random, main)
+            config = self._settings(random, workload, seed, style)
             promised = [name for name in bag if name == NONE or self._may_choose(config, name)] or [NONE]
             chosen = main if main in promised else random.choice(promised)
-            config = self._with_faults(config, random, chosen, [name for name in promised if name != NONE], folder)
+            families = [name for name in promised if name != NONE]
+            if style is styles.MIX or chosen != main:
+                config = self._with_mix(config, random, chosen, families, folder)
+            elif style is styles.STORM:
+                config = self._with_storm(config, random, main, families, folder)
+            else:
+                config = _with_file(config, styles.lag_file(main, config.time_limit_s), folder)
             if (refusal := self._refusal(config)) is None:
                 return Choice(config, chosen)
         raise refusal or AssertionError
@@ -189,22 +189,37 @@ class Chooser:
     def _may_choose(self, config: RunConfig, name: str) -> bool:
         return name in self._hunt.faults or not why_unpromised(config, name)
 
-    def _settings(self, random: Random, workload: str, seed: int) -> RunConfig:
-        values: dict[str, Any] = {key: random.choice(choices) for key, choices in self._varied.items()} | self._given
-        if "time_limit" in values and "interval" in self._varied:
-            values["interval"] = min(values["interval"], round(values["time_limit"] / (FAULTS + 1), 3))
-        values.setdefault("time_limit", (FAULTS + 1) * values["interval"])
+    def _settings(self, random: Random, workload: str, seed: int, style: styles.Style) -> RunConfig:
         made = workloads.find(workload)({})
-        offered = {name: made.options[name] for name in OF_WORKLOADS if name in made.options}
-        offered |= {name: self._offered[name] for name in OF_SYSTEMS if name in self._offered}
-        options = {name: random.choice((*choices, *choices[1:])) for name, choices in offered.items()}
+        usual = style.values
+        if not workloads.EXPIRING.isdisjoint(made.facets):
+            usual = {**usual, "op_timeout": OUTWAITING_S}
+        values: dict[str, Any] = {key: random.choice(usual[key]) for key in self._varied} | self._given
+        if "time_limit" in values and "interval" in self._varied:
+            values["interval"] = min(values["interval"], round(values["time_limit"] / styles.MIX.intervals, 3))
+        values.setdefault("time_limit", style.intervals * values["interval"])
+        offered = {**made.options, **self._offered}
+        options = {
+            name: random.choice((*offered[name], *offered[name][1:])) for name in style.varied if name in offered
+        }
+        options |= {name: offered[name][-1] for name in style.extremes if name in offered}
         varieties = [name.split("=") for name in self._system.facets if "=" in name]
         facets = {name: kind for name, kind in random.sample(varieties, len(varieties)) if name in made.facets}
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
         config = configure(self._hunt.system, values | {"workload": workload, "seed": seed})
         return replace(config, version=self.base.version)
 
-    def _with_faults(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
+    def _with_storm(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
+        """Add the main family and up to two others that restart servers, all during one kind of work."""
+        bag = [name for name in bag if styles.can_storm(name)]
+        names = tuple(dict.fromkeys((main, *random.choices(bag, k=random.randint(0, 2)))))
+        work = styles.choose_work(random, getattr(self._system, "actions", ()))
+        config = replace(config, nemesis=names)
+        schedule = styles.storm(plan_run(config), work, config)
+        file = RunFolder(folder).write(f"faults/{config.seed}.json", stamped(schedule))
+        return replace(config, schedule=str(file))
+
+    def _with_mix(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
         """Add the main family and up to two others. In half of the runs, a file says how they mix."""
         if main == NONE:
             return replace(config, nemesis=())
@@ -214,15 +229,18 @@ class Chooser:
         names = tuple(dict.fromkeys((main, *others)))
         if random.random() < 0.5:
             return replace(config, nemesis=names)
-        text = mix_file(random, names, bag, config.time_limit_s, config.interval_s)
-        return replace(config, nemesis=(str(RunFolder(folder).write(f"faults/{config.seed}{SUFFIX}", text)),))
+        return _with_file(config, mix_file(random, names, bag, config.time_limit_s, config.interval_s), folder)
+
+
+def _with_file(config: RunConfig, text: str, folder: Path) -> RunConfig:
+    return replace(config, nemesis=(str(RunFolder(folder).write(f"faults/{config.seed}{SUFFIX}", text)),))
 
 
 def _weight(name: str) -> int:
-    """Prefer faults with effects on servers, and most of all those at points: they have many sites to go through."""
+    """Prefer faults with effects on servers, most of all those during a work: they have many cases to go through."""
     if name == NONE or not family(name).effects:
         return 1
-    return 12 if family(name).decides else 4
+    return 18 if styles.takes_work(name) else 5 if name in GROUPS["common"] else 2
 
 
 def _in_rounds(items: Sequence[T], seed: str, number: int) -> T:

@@ -20,11 +20,13 @@ class Fits(Signs, frozen=True, kw_only=True):
         nodes: the cluster has one of these sizes.
         without: no fault with such a tag began before the anomaly.
         log: a regular expression that the log of some node contains.
+        no_log: one that no log contains.
     """
 
     nodes: tuple[int, ...] = ()
     without: str = ""
     log: str = ""
+    no_log: str = ""
 
     def are_in(self, outcome):
         """Say whether a run has an anomaly with all signs, which no other published finding explains."""
@@ -37,8 +39,8 @@ class Fits(Signs, frozen=True, kw_only=True):
             fitting = (each for each in summary.anomalies if self.fit(each, config, history))
             fitting = (each for each in fitting if not explanation(each, config, history))
             if any(not has_tag(self.without, tags_before(each, history)) for each in fitting):
-                logs = (text for of_node in folder.logs().values() for text in of_node.values())
-                return not self.log or any(re.search(self.log, text) for text in logs)
+                logs = "\n".join(text for of_node in folder.logs().values() for text in of_node.values())
+                return bool(re.search(self.log, logs)) and not (self.no_log and re.search(self.no_log, logs))
         return False
 
 

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, UsageError
-from kingslayer.harness.batch.hunt import run
-from kingslayer.harness.batch.hunt.chooser import OF_WORKLOADS, Chooser, Hunt
+from kingslayer.harness.batch.hunt import run, styles
+from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.local_workers import LocalWorkers
 from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.outcome import Outcome
@@ -73,8 +74,30 @@ def test_all_workloads_and_faults_have_their_turn():
     assert any(step.when for each in schedules for step in each.steps)
     assert any("overlap" in path.read_text() for path in Path("faults").iterdir())
     assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "20")}
-    assert {each.nodes for each in configs} == {1, 3, 5}
+    assert {each.nodes for each in configs} > {1}
     assert chosen(given, 3) == configs[:3]
+
+
+def test_a_storm_has_many_restarts_and_a_lag_one_long_fault():
+    """The lag comes with the shortest log, and with watches that outlast it."""
+    configs = chosen(Hunt("coordinator", ("watch",), ("kill", "partition"), {"backend": "simulated"}), 8)
+    storm = plan_run(next(each for each in configs if each.schedule))
+    assert (len(storm.steps), families_of(storm)) == (19, ["kill"])
+    lag = next(each for each in configs if "watches" in each.options)
+    (step,) = plan_run(lag).steps
+    assert (step.kind, lag.options) == ("partition", {"watches": "long", "entries": "20"})
+    assert step.stop_s - step.start_s > lag.time_limit_s / 2
+
+
+@pytest.mark.parametrize(
+    ("work", "others"), [("defragment", ()), ("compact", ("disk",)), ("start", ("disk", "function-point"))]
+)
+def test_the_faults_of_a_storm_come_during_one_work(work, others):
+    """Those that cannot come during it come during the usual work, and never during a third one."""
+    config = RunConfig(system="etcd", nodes=1, nemesis=("crash-point", "function-point", "disk"), interval_s=1)
+    steps = styles.storm(plan_run(config), work, config).steps
+    wanted = {(name, "work" if name in others else work) for name in config.nemesis}
+    assert {(step.kind, step.params["during"]) for step in steps} == wanted
 
 
 @pytest.mark.netns
@@ -93,7 +116,7 @@ def test_only_what_is_promised_is_chosen():
 def test_a_described_system_can_be_hunted():
     """It gets the workloads of its facets, and no option of the hunt's."""
     described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
-    assert all({*each.options} <= {*OF_WORKLOADS} for each in chosen(described, 3))
+    assert all({*each.options} <= {*styles.OF_WORKLOADS, "watches"} for each in chosen(described, 3))
 
 
 def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):

@@ -38,7 +38,7 @@ def test_the_rows_name_what_exists():
         assert fits != Fits()
         assert {*fits.kinds} <= kinds
         assert {*fits.workloads} <= {*workloads.WORKLOADS}
-        assert all(map(re.compile, (fits.says, fits.without, fits.log, *fits.after)))
+        assert all(map(re.compile, (fits.says, fits.without, fits.log, fits.no_log, *fits.after)))
         assert row.name.rpartition("-")[2] in page
 
 
@@ -52,6 +52,8 @@ def test_the_rows_name_what_exists():
         ({"after": ("cuts-links",), "without": "partition"}, False),
         ({"says": "panic"}, False),
         ({"log": "panic"}, False),
+        ({"no_log": "panic"}, True),
+        ({"no_log": "^"}, False),
     ],
 )
 def test_an_anomaly_counts_only_with_every_sign(stale, signs, fits):
