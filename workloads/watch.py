@@ -301,14 +301,15 @@ class WatchWorkload:
             return self._write(random)
         call = self._watch(random)
         start = call.value["start"]
-        if start is not None and start > known.newest + 1:
+        if start is not None and random.random() < 0.5:
             start += random.randrange(LONG_AHEAD_MAX)
         return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
 
     def _of_burst(self, random: Random) -> Call:
-        """Return the next operation of a burst, its compaction, and the rest. Many writes are deletions."""
+        """Return the next operation of a burst, its compaction, and the rest. Most bursts end with deletions."""
         if not self._coming:
-            burst = random.choices((self._write, self._delete, self._watch), k=random.randint(1, BURST_MAX))
+            burst = random.choices((self._write, self._write, self._watch), k=random.randint(1, BURST_MAX))
+            burst += [self._delete] * random.randint(0, 4)
             look = partial(self._look, kept=0, share=1.0)
             self._coming = [*burst, self._watch, look, *[self._watch] * random.randint(0, REST_MAX)]
         return self._coming.pop(0)(random)
@@ -331,7 +332,8 @@ class WatchWorkload:
             known.compacted,
             known.newest + random.randrange(1, AHEAD_MAX),
         )
-        start = None if known.from_now else random.choice(starts)
+        edge = (known.compacted,) * 6 if self._in_bursts else ()
+        start = None if known.from_now else random.choice((*starts, *edge))
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
     def _look(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:

@@ -135,6 +135,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         """Return the values from which `settings=small` draws, as far as this version has the flags."""
         prefix = "" if self.is_at_least(3, 6) else "experimental-"
         small: dict[str, Sequence[object]] = {"heartbeat-interval": (50,), "election-timeout": (300,)}
+        small["snapshot-count"] = (10, 100, 100)
         small[f"{prefix}compaction-batch-limit"] = (1, 1, 10)
         if self.is_at_least(3, 5, 14):
             small[f"{prefix}snapshot-catchup-entries"] = (10, 100)

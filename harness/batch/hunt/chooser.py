@@ -33,8 +33,8 @@ from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, plan_run
 
 T = TypeVar("T")
 
-OUTWAITING_S: Final = (1.0, 8.0, 8.0)
-"""The timeouts where something expires: mostly, a client waits for longer than its own lease lives."""
+CROWDED: Final = {"op_timeout": (1.0, 8.0, 8.0, 8.0), "concurrency": (6, 20, 20, 60)}
+"""The values where something expires: mostly, clients queue up and wait for longer than their own leases live."""
 WEIGHTS: Final = {"watch": 8, "keyspace": 2, "lock": 3}
 """Of workloads; the others have 1. Those that learn each revision notice any write that is lost or repeated."""
 NONE: Final = "none"
@@ -193,7 +193,7 @@ class Chooser:
         made = workloads.find(workload)({})
         usual = style.values
         if not workloads.EXPIRING.isdisjoint(made.facets):
-            usual = {**usual, "op_timeout": OUTWAITING_S}
+            usual = {**usual, **CROWDED}
         values: dict[str, Any] = {key: random.choice(usual[key]) for key in self._varied} | self._given
         if "time_limit" in values and "interval" in self._varied:
             values["interval"] = min(values["interval"], round(values["time_limit"] / styles.MIX.intervals, 3))

@@ -65,7 +65,7 @@ STORM: Final = Style(
 )
 LAG: Final = Style(
     {"nodes": (3,), "concurrency": (60,), "rate": (900.0,), "op_timeout": (1.0,), "interval": (2.0,)},
-    intervals=6,
+    intervals=7,
     extremes=(*OF_SYSTEMS, "watches"),
 )
 STORM_SHARE: Final = 0.8
@@ -87,7 +87,7 @@ def choose_style(random: Random, main: str) -> Style:
 def lag_file(name: str, limit_s: float) -> str:
     """Return the text of a file in the schedule language, with one fault that lasts for most of the run."""
     return (
-        f'[[fault]]\nkind = "{name}"\nat = {0.1 * limit_s:g}\nlasts = {0.8 * limit_s:g}\nparams = {{ {LAGS[name]} }}\n'
+        f'[[fault]]\nkind = "{name}"\nat = {0.1 * limit_s:g}\nlasts = {0.65 * limit_s:g}\nparams = {{ {LAGS[name]} }}\n'
     )
 
 

@@ -108,7 +108,7 @@ def test_writes_in_bursts_are_compacted_to_the_newest_revision() -> None:
     calls = [call for _, call in asked(workload.generator(), 2000)]
     count = Counter(call.f for call in calls)
     assert {call.value for call in calls if call.f == "compact"} == {100}
-    assert count["delete"] > count["put"] > count["compact"] > 20
+    assert count["delete"] > count["put"] / 2 > count["compact"] > 20
     rests = [{call.f for call in calls[at + 1 : at + 11]} for at, call in enumerate(calls) if call.f == "compact"]
     assert rests.count({"watch"}) > len(rests) / 2
 
