@@ -10,7 +10,7 @@ from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.jobs.losses import AtLeastOnce
 from kingslayer.checkers.jobs.repeats import JOBS_MIN, AtMostOnce, NeverAtTheSameTime
 from kingslayer.config import RunRecord
-from kingslayer.errors import HistoryError
+from kingslayer.harness.libraries.promises import stored
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.protocols import Checker
 
@@ -28,14 +28,7 @@ class Settings(msgspec.Struct, frozen=True):
 
 
 def criteria(record: RunRecord) -> Criteria:
-    """Return the checker of each promise.
-
-    Raises:
-        HistoryError: the settings of the record are damaged.
-    """
-    try:
-        settings = msgspec.convert(record.settings, Settings)
-    except msgspec.ValidationError as error:
-        raise HistoryError(f"the settings in run.json are damaged: {error}") from None
+    """Return the checker of each promise."""
+    settings = stored(record, Settings)
     every: list[Checker] = [AtLeastOnce(settings.patience, settings.workers), AtMostOnce(), NeverAtTheSameTime()]
     return Criteria(lambda: [each for each in every if each.name in settings.promises], Stats(often=JOBS_MIN))

@@ -2,29 +2,19 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from kingslayer.checkers.elections.belief import OneBeliever
 from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.locks.holders import HOLDS_MIN, OneHolder
 from kingslayer.checkers.locks.outcomes import Outcomes
 from kingslayer.checkers.tasks.delivery import Delivery, Succession
 from kingslayer.config import RunRecord
-from kingslayer.errors import HistoryError
-from kingslayer.harness.libraries.promises import TIMEOUTS_MIN, Promises
+from kingslayer.harness.libraries.promises import TIMEOUTS_MIN, Promises, stored
 from kingslayer.harness.run.judge import Criteria
 
 
 def criteria(record: RunRecord) -> Criteria:
-    """Return the checkers of exclusion and of progress.
-
-    Raises:
-        HistoryError: the settings of the record are damaged.
-    """
-    try:
-        promises = msgspec.convert(record.settings, Promises)
-    except msgspec.ValidationError as error:
-        raise HistoryError(f"the settings in run.json are damaged: {error}") from None
+    """Return the checkers of exclusion and of progress."""
+    promises = stored(record, Promises)
     wait_s, expires, deadline_s = promises.wait_s, bool(promises.tested_timeout_s), promises.deadline
     exclusion = OneHolder(promises.timeout, promises.checks_owner) if deadline_s is None else OneBeliever(deadline_s)
     succession = Succession(wait_s, expires, lasts_for_ever=promises.timeout is None)
