@@ -30,7 +30,7 @@ from kingslayer.harness.jobs.submitter import Submitter
 from kingslayer.harness.jobs.workers import WorkerProcess, worker_process
 from kingslayer.harness.libraries.checks import current_test
 from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, worker_faults
-from kingslayer.harness.libraries.served import server_faults, serving
+from kingslayer.harness.libraries.served import FolderOf, server_faults, serving
 from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.work import Seated
 from kingslayer.harness.run.judge import Criteria
@@ -91,7 +91,7 @@ class Queue(Subject):
         self._runs = Runs(run, self._ledger, crew, self.settings.longest_job)
         async with AsyncExitStack() as stack:
             if self.server:
-                serve = serving(self.server, [CLIENT, *names], run.folder.path)
+                serve = serving(self.server, [CLIENT, *names], FolderOf(run))
                 crew.server = await unless(run.stop, stack.enter_async_context(serve))
             workers = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
             await stack.enter_async_context(self._runs.listening())

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from os import PathLike
 from pathlib import Path
 from typing import cast
 
@@ -13,6 +15,7 @@ from kingslayer.harness.containers.processes import check_kill
 from kingslayer.harness.libraries.server import Address, Server
 from kingslayer.harness.libraries.server_nodes import ServerNode, container_of, node_of
 from kingslayer.harness.relay.links import RelayLink, Way, linked
+from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import NODES
 from kingslayer.nemesis.library_server import KILL_SERVER, SERVER, SERVER_FAMILIES
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, GROUPS
@@ -71,8 +74,18 @@ class Served:
             raise ContractError(f"{message}: let each worker connect to its own address, and share no connections")
 
 
+@dataclass(frozen=True)
+class FolderOf:
+    """The path of a run's folder, which its first use creates. So a run that cannot start leaves no empty folder."""
+
+    run: Run
+
+    def __fspath__(self) -> str:
+        return str(self.run.folder.path)
+
+
 @asynccontextmanager
-async def serving(server: Server, seats: Sequence[str], folder: Path) -> AsyncIterator[Served]:
+async def serving(server: Server, seats: Sequence[str], folder: PathLike[str]) -> AsyncIterator[Served]:
     """Run a server and a link for each seat inside the block.
 
     Args:
@@ -84,7 +97,7 @@ async def serving(server: Server, seats: Sequence[str], folder: Path) -> AsyncIt
         UsageError, ClusterError: the server is not there, or does not start.
     """
     async with (
-        node_of(server, folder / NODES / SERVER / "server.log") as node,
+        node_of(server, lambda: Path(folder, NODES, SERVER, "server.log")) as node,
         linked(dict.fromkeys(seats, Way([await node.start()]))) as relays,
     ):
         yield Served(node, relays)

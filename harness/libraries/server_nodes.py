@@ -7,7 +7,7 @@ import signal
 import socket
 import sys
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -182,8 +182,8 @@ def container_of(server: Server) -> find.Container:
 
 
 @asynccontextmanager
-async def node_of(server: Server, log: Path) -> AsyncIterator[ServerNode]:
-    """Yield the node of a server, which is not started yet. The output of its command will be appended to `log`.
+async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator[ServerNode]:
+    """Yield the node of a server, which is not started yet. Only a server with a command asks for its log.
 
     Raises:
         UsageError: there is no such container, or something else listens where the command shall.
@@ -198,6 +198,7 @@ async def node_of(server: Server, log: Path) -> AsyncIterator[ServerNode]:
         with suppress(OSError):
             await _connect(address)
             raise UsageError(f"another server listens at {address.endpoint}: stop it, or write {{port}} for a free one")
+        log = log_path()
         log.parent.mkdir(parents=True, exist_ok=True)
         folder = tempfile.mkdtemp(prefix="kingslayer-server-")
         keeper = await LocalProgram.start([*KEEPER, folder, str(log), *server.command_with(port, folder)])

@@ -29,7 +29,7 @@ from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, wor
 from kingslayer.harness.libraries.instance import CAMPAIGN, MISTAKES, Recipe
 from kingslayer.harness.libraries.processes import forking
 from kingslayer.harness.libraries.promises import Promises
-from kingslayer.harness.libraries.served import server_faults, serving
+from kingslayer.harness.libraries.served import FolderOf, server_faults, serving
 from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.work import Board, Seated, Work, newcomers
 from kingslayer.harness.run.judge import Criteria
@@ -119,7 +119,7 @@ class Library(Subject):
         """Return the address that the workers of each seat get. What `stack` enters ends after the workers."""
         if self.server is None:
             return {}
-        serve = stack.enter_async_context(serving(self.server, names, run.folder.path))
+        serve = stack.enter_async_context(serving(self.server, names, FolderOf(run)))
         crew.server = await unless(run.stop, serve)
         return {name: crew.server.address(name) for name in names}
 

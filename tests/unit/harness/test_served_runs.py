@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer import ClusterError, ContractError, Server, UsageError, Workers
+from kingslayer import ClusterError, ContractError, JobQueue, Server, UsageError, Workers
 from kingslayer.clusters.agent.processes import thread_states
 from kingslayer.config import RunConfig
 from kingslayer.harness.batch.place import Place
@@ -164,6 +164,21 @@ def test_a_wrong_server_gets_one_line(arguments, said):
         with pytest.raises((UsageError, ClusterError), match=said) as error:
             Workers(lambda *_: Lock("w", Address("localhost:1")), **arguments(unused.getsockname()[1])).check_lock()
     assert not re.search("\n|secret", str(error.value))
+
+
+def test_a_run_that_cannot_start_leaves_no_folder():
+    """The port is closed, another server has it, or the class is wrong."""
+    with socket.socket() as unused, socket.create_server(("127.0.0.1", 0)) as other:
+        unused.bind(("127.0.0.1", 0))
+        closed, taken = (f"127.0.0.1:{each.getsockname()[1]}" for each in (unused, other))
+        for server in (closed, Server(taken, command="sleep 100")):
+            with pytest.raises(UsageError, match="server"):
+                Workers(Lock, server=server).check_lock()
+            with pytest.raises(UsageError, match="server"):
+                JobQueue(print, "sleep 100", server=server).check("at most once")
+        with pytest.raises(ContractError, match="lacks acquire"):
+            Workers(lambda *_: None, server=taken).check_lock()
+    assert not Path("store").exists()
 
 
 def test_a_command_is_not_started_beside_another_server():
