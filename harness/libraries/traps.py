@@ -7,7 +7,7 @@ import io
 import socket
 import sys
 import types
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NamedTuple
@@ -24,6 +24,8 @@ _OUTSIDE: Final = (types.ModuleType, socket.socket, io.FileIO)
 
 _QUERIES: Final = ("execute", "executemany", "commit")
 """Any function with these names is a request: the driver of a database may show nothing else."""
+
+_INSTALLED: Final = frozenset({"site-packages", "dist-packages"})
 
 
 class Trap(NamedTuple):
@@ -114,25 +116,33 @@ def _gated(call: Awaitable[Any], waits: int, decide: Callable[[], asyncio.Task[N
                 error = cancellation
 
 
-def _place(frame: FrameType) -> str:
-    """Return the innermost line of a running call that is not in the standard library."""
-    while _is_standard(frame) and frame.f_back is not None:
+def _place(frame: FrameType | None) -> str:
+    """Return the place of a call that `call_plain` runs."""
+    frames: list[FrameType] = []
+    while frame is not None and frame.f_code is not call_plain.__code__:
+        frames.insert(0, frame)
         frame = frame.f_back
-    return _line(frame)
+    return _line(frames) or "a request"
 
 
 def _place_of_wait(call: object) -> str:
-    """Return the innermost line of a waiting call that is not in the standard library."""
-    place = "a wait"
+    """Return the place of a call that waits."""
+    frames = []
     while isinstance(call, types.CoroutineType) and call.cr_frame is not None:
-        place = place if _is_standard(call.cr_frame) else _line(call.cr_frame)
+        frames.append(call.cr_frame)
         call = call.cr_await
-    return place
+    return _line(frames) or "a wait"
+
+
+def _line(frames: Sequence[FrameType]) -> str:
+    """Return the last line of the user's in a stack. Without one, return the first line of an installed library.
+
+    A library's innermost line is the same for all its requests, so it tells a reader nothing.
+    """
+    frames = [each for each in frames if not _is_standard(each)]
+    own = [each for each in frames if _INSTALLED.isdisjoint(Path(each.f_code.co_filename).parts)]
+    return "".join(f"{Path(each.f_code.co_filename).name}:{each.f_lineno}" for each in own[-1:] or frames[:1])
 
 
 def _is_standard(frame: FrameType) -> bool:
     return frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
-
-
-def _line(frame: FrameType) -> str:
-    return f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno}"

@@ -1,0 +1,55 @@
+"""The place at which a fault hits a call of the user's."""
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from kingslayer.errors import Indefinite
+from kingslayer.harness.libraries.traps import Trap, call_async, call_plain
+
+LIBRARY = """import asyncio
+def release():
+    execute()
+    execute()
+def execute(): pass
+async def release_async():
+    await wait()
+async def wait():
+    await asyncio.sleep(0)
+"""
+USER = """def give():
+    helper()
+def helper():
+    release()
+async def give_async():
+    await release_async()
+"""
+
+
+@pytest.fixture
+def code():
+    """The functions of an installed library, and those of its user."""
+    names = {"__name__": "locks"}
+    exec(compile(LIBRARY, "/venv/site-packages/locks.py", "exec"), names)
+    exec(compile(USER, "/project/mine.py", "exec"), names)
+    return names
+
+
+@pytest.mark.parametrize(("method", "place"), [("give", "mine.py:4"), ("release", "locks.py:4")])
+def test_the_place_of_a_request(code, method, place):
+    """It is the user's innermost line, or the line of the library's method if the user has none."""
+    places = []
+    call_plain(partial(code[method]), 2, places.append)
+    assert places == [place]
+
+
+@pytest.mark.parametrize(("method", "place"), [("give_async", "mine.py:6"), ("release_async", "locks.py:7")])
+def test_the_place_of_a_wait(code, method, place):
+    """An async call names the same lines as a plain one."""
+
+    async def cancels(_):
+        return True
+
+    with pytest.raises(Indefinite, match=f"{place}$"):
+        asyncio.run(call_async(code[method](), Trap(2, cancels)))
