@@ -33,7 +33,8 @@ class JobQueue:
         server: the queue's server: its address, or a Server that can also be paused and killed.
         faults: their names, in a list or with commas; or "all", for those that are possible.
         interval: seconds from one fault to the next. A fault lasts for more than half of that.
-        time_limit: seconds for which jobs are submitted: by default 5, and with faults 20.
+        time_limit: seconds for which jobs are submitted: by default 5, and with faults 20, and then until each
+            fault has had its turns.
         longest_job: seconds that a job lasts at most. Most jobs are much shorter.
         patience: seconds that `submit` may take, and that the queue may take to hand out a job again.
         seed: of the faults and the lengths of jobs; by default $KINGSLAYER_SEED, or a new one.
@@ -78,11 +79,13 @@ class JobQueue:
             checks.require_seconds(name, getattr(self, name))
         checks.require_usable("JobQueue", self.count, self.faults)
         command = self._command()
-        config, store = varied(self._config(command, promises), self.store)
+        given = self._config(command, promises)
+        config, store = varied(given, self.store)
         workers = tuple(f"w{number + 1}" for number in range(config.concurrency))
         settings = Settings(tuple(promises), workers, float(self.patience), float(self.longest_job))
         server = None if self.server is None else Server.of(self.server)
-        return Queue(self.submit, command, config, settings, server), Path(store)
+        may_go_on = self.time_limit is None and config is given
+        return Queue(self.submit, command, config, settings, server, may_go_on), Path(store)
 
     def _command(self) -> list[str]:
         try:

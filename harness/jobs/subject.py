@@ -29,7 +29,7 @@ from kingslayer.harness.jobs.runs import ASK_S, WARM_UP, Runs
 from kingslayer.harness.jobs.submitter import Submitter
 from kingslayer.harness.jobs.workers import WorkerProcess, worker_process
 from kingslayer.harness.libraries.checks import current_test
-from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, worker_faults
+from kingslayer.harness.libraries.faults import Faults, chosen, limit_with, plan_faults, turns_of, worker_faults
 from kingslayer.harness.libraries.served import FolderOf, server_faults, serving
 from kingslayer.harness.libraries.server import Server
 from kingslayer.harness.libraries.work import Seated
@@ -62,6 +62,7 @@ class Queue(Subject):
         config: its `nemesis` has the user's names of faults.
         settings: what else the user gave.
         server: of the queue; None if it has none.
+        may_go_on: whether the time limit grows until each fault has had its turns.
     """
 
     submit: Callable[..., Any]
@@ -69,6 +70,7 @@ class Queue(Subject):
     config: RunConfig
     settings: Settings
     server: Server | None
+    may_go_on: bool = False
     kind = JOBS
     has_workers = True
 
@@ -111,7 +113,8 @@ class Queue(Subject):
         known = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
         families = chosen(self.config.nemesis, known | {"cancel": "the queue calls its jobs, and not kingslayer"})
         self.config = replace(self.config, nemesis=tuple(families))
-        self.schedule = plan_faults(self.config, families, seats, lasts_s)
+        self.schedule = plan_faults(self.config, families, seats, lasts_s, turns_of(families if self.may_go_on else ()))
+        self.config = replace(self.config, time_limit_s=limit_with(self.config, self.schedule))
 
     def _path(self) -> str:
         """Return the PATH of the workers. It begins with the programs of this Python, as if that were activated."""

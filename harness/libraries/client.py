@@ -38,7 +38,7 @@ class Shared:
 
     Attributes:
         methods: those of the user's class that the run calls.
-        expires: whether a worker that dies may keep what it has.
+        timeout_s: after which a hold may expire; None if the run does not test that.
         keeps: says for each cancelled call that takes something whether its object stays in use, or is closed at once.
         kept: by seat, a client whose object stays in use.
         turn: is held by the request that goes first.
@@ -49,7 +49,7 @@ class Shared:
     faults: Faults
     recorder: Recorder
     methods: Mapping[str, bool]
-    expires: bool
+    timeout_s: float | None
     keeps: Iterator[bool]
     kept: dict[str, FunctionClient] = field(default_factory=dict)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -63,7 +63,7 @@ class FunctionClient:
         self._worker: Instance | Process | None = None
         self._calls_left: int | None = None
         self._stays = False
-        self._alive_ns = self._carried_bytes = 0
+        self._alive_ns = self._asked_ns = self._carried_bytes = 0
 
     async def open(self) -> None:
         """Make the object of a new worker, unless the last one stays in use."""
@@ -120,7 +120,7 @@ class FunctionClient:
                 if (leader := await self._call("leader")) != self._name:
                     raise Definite("not the leader", leader)
             case "die":
-                await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.expires)
+                await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.timeout_s)
             case _:
                 await self._call(call.f, *filter(None, [call.key]))
                 self._board.is_free |= self._board.holder == self._seat.name
@@ -160,6 +160,7 @@ class FunctionClient:
                 raise ClientError(mistake.message) from mistake
             raise
         self._alive_ns = sent_ns
+        self._asked_ns = sent_ns if method in ANSWERS else self._asked_ns
         if not faults.active() and faults.next_s() == next_fault_s:  # a fault may keep a request from the relay
             self._require_link(method, answer)
         return answer
@@ -179,7 +180,7 @@ class FunctionClient:
         """
         assert self._worker is not None
         worker, trap, turn = self._worker, self._shared.crew.trap, self._shared.turn
-        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give"):
+        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give") or self._is_late(method):
             return await worker.call(method, args, None)
         if not self._shared.methods[method]:
             return await worker.call(method, args, None if trap.cancels else self._trap(trap, method))
@@ -194,6 +195,11 @@ class FunctionClient:
             return await worker.call(method, args, self._trap(trap, method) if may_get else None)
         finally:
             turn.release()
+
+    def _is_late(self, method: str) -> bool:
+        """Return whether a call gives back what may have expired. It has little to do, and would waste a trap."""
+        timeout_s, age_s = self._shared.timeout_s, (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
+        return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
 
     def _trap(self, trap: Ambush, method: str) -> Trap:
         async def reached(place: str) -> bool:

@@ -122,6 +122,10 @@ class Crew:
         self.workers |= {seat.name: seat for seat in seats}
         self.nodes |= self.workers
 
+    def is_paused(self) -> bool:
+        """Return whether a fault keeps a worker paused."""
+        return any(seat.is_hit and seat.state() == "paused" for seat in self.workers.values())
+
     async def prepare(self) -> None:
         """Start the processes of all seats, so that their imports take nothing from the time limit."""
         await asyncio.gather(*(seat.prepare() for seat in self.workers.values()))

@@ -75,7 +75,20 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
     return [*dict.fromkeys(found)]
 
 
-def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str], lasts_s: float) -> Schedule:
+def turns_of(families: Sequence[str], has_points: bool = True) -> Counter[str]:
+    """Return how often each family must come: once, or once for each of its first points."""
+    return Counter({name: len(FIRST_POINTS) if has_points and name in WORKER_FAMILIES else 1 for name in families})
+
+
+def limit_with(config: RunConfig, schedule: Schedule) -> float:
+    """Return the time limit of a run whose planned faults may go on after `config.time_limit_s`."""
+    late = [math.ceil(step.stop_s) for step in schedule.steps if step.start_s >= config.time_limit_s]
+    return float(max(late)) if late and not config.schedule else config.time_limit_s
+
+
+def plan_faults(
+    config: RunConfig, families: Sequence[str], seats: Sequence[str], lasts_s: float, turns: Mapping[str, int] = {}
+) -> Schedule:
     """Return the faults of a run, from its seed or from the file that `config.schedule` names.
 
     Args:
@@ -83,6 +96,7 @@ def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str]
         families: see `chosen`.
         seats: the names of the workers.
         lasts_s: each fault lasts at least so long if there is room, so that what its worker has can expire.
+        turns: see `turns_of`. Those that find no room within the time limit follow it, and change no earlier fault.
 
     Raises:
         UsageError: the time limit or the interval is too short, or the file is wrong.
@@ -94,17 +108,24 @@ def plan_faults(config: RunConfig, families: Sequence[str], seats: Sequence[str]
             raise UsageError(f"{config.schedule}: fault {odd.fault} is not possible, because {why}")
         return schedule
     random = Random(f"schedule-{config.seed}")  # noqa: S311 - reproducible, not secret
-    phase = Phase(0.0, config.time_limit_s, config.interval_s, dict.fromkeys(families, 1))
-    steps, seen = [], Counter[str]()
+    limit_s, interval_s = config.time_limit_s, config.interval_s
+    steps: list[Step] = []
+    seen = Counter[str]()
     points = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
-    planned = plan([phase], (), seats, random).steps
-    for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
-        stop_s = max(step.stop_s, min(step.start_s + lasts_s, 0.1 * step.start_s + 0.9 * next_s))
-        if step.kind == KILL_SERVER and seen[step.kind] % 3 < 2:
-            stop_s = step.start_s + RESTART_S
-        params = _aimed(step, seen[step.kind], points.get(step.kind, FIRST_POINTS), seats, random)
-        steps.append(replace(step, stop_s=round(stop_s, 3), params=params))
-        seen[step.kind] += 1
+
+    def add(phase: Phase) -> None:
+        planned = plan([phase], (), seats, random).steps
+        for step, next_s in zip(planned, [*(each.start_s for each in planned[1:]), phase.stop_s], strict=False):
+            stop_s = max(step.stop_s, min(step.start_s + lasts_s, 0.1 * step.start_s + 0.9 * next_s))
+            if step.kind == KILL_SERVER and seen[step.kind] % 3 < 2:
+                stop_s = step.start_s + RESTART_S
+            params = _aimed(step, seen[step.kind], points.get(step.kind, FIRST_POINTS), seats, random)
+            steps.append(replace(step, fault=len(steps), stop_s=round(stop_s, 3), params=params))
+            seen[step.kind] += 1
+
+    add(Phase(0.0, limit_s, interval_s, dict.fromkeys(families, 1)))
+    if left := Counter(turns) - seen:
+        add(Phase(limit_s, limit_s + (left.total() + 0.5) * interval_s, interval_s, left))  # it begins with a pause
     return Schedule(tuple(steps))
 
 

@@ -40,7 +40,8 @@ class Workers:
         server: the library's server: its address, or a Server that can also be paused and killed.
         faults: their names, in a list or with commas; or "all", for those that are possible.
         interval: seconds from one fault to the next; by default long enough for a timeout to pass.
-        time_limit: seconds for which the workers work: by default 5, and with faults 20 or five timeouts.
+        time_limit: seconds for which the workers work: by default 5, and with faults 20 or five timeouts, and
+            then until each fault has had its turns.
         patience: seconds that one call may take, and that workers may have to ask for something that is free.
         seed: of the workers' choices; by default $KINGSLAYER_SEED, or a new one. It does not decide who wins a race.
         store: the folder that keeps the runs.
@@ -113,7 +114,8 @@ class Workers:
 
     def _subject(self, kind: Kind) -> tuple[Library, Path]:
         self._require_usable()
-        config, store = varied(self._config(kind), self.store)
+        given = self._config(kind)
+        config, store = varied(given, self.store)
         promises = Promises(
             self.timeout and float(self.timeout),
             bool(self.checks_owner),
@@ -122,9 +124,8 @@ class Workers:
             None if self.deadline is None else float(self.deadline),
         )
         server = None if self.server is None else Server.of(self.server)
-        return Library(Recipe(self.connect, self._refusals), kind, config, promises, self.processes, server), Path(
-            store
-        )
+        recipe, may_go_on = Recipe(self.connect, self._refusals), self.time_limit is None and config is given
+        return Library(recipe, kind, config, promises, self.processes, server, may_go_on), Path(store)
 
     def _config(self, kind: Kind) -> RunConfig:
         seed, replay = checks.seed_and_replay(self.seed)

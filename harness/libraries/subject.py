@@ -25,7 +25,7 @@ from kingslayer.harness.libraries.checks import current_test
 from kingslayer.harness.libraries.client import FunctionClient, Shared
 from kingslayer.harness.libraries.crew import Crew, Seat
 from kingslayer.harness.libraries.criteria import criteria
-from kingslayer.harness.libraries.faults import Faults, chosen, plan_faults, worker_faults
+from kingslayer.harness.libraries.faults import Faults, chosen, limit_with, plan_faults, turns_of, worker_faults
 from kingslayer.harness.libraries.instance import CAMPAIGN, MISTAKES, Recipe
 from kingslayer.harness.libraries.processes import forking
 from kingslayer.harness.libraries.promises import Promises
@@ -72,6 +72,7 @@ class Library(Subject):
         promises: of the user.
         in_processes: whether each worker has a process.
         server: the library's server; None if there is none.
+        may_go_on: whether the time limit grows until each fault has had its turns.
     """
 
     recipe: Recipe
@@ -80,6 +81,7 @@ class Library(Subject):
     promises: Promises
     in_processes: bool = False
     server: Server | None = None
+    may_go_on: bool = False
     kind = "library"
     has_workers = True
 
@@ -106,9 +108,9 @@ class Library(Subject):
             methods = self._accept(await unless(run.stop, self._await_methods(crew.workers[names[0]], board)))
             self._plan(crew, methods)
             await unless(run.stop, crew.prepare())
-            faults, expires = Faults(crew, self.schedule), bool(self.promises.tested_timeout_s)
+            faults, timeout_s = Faults(crew, self.schedule), self.promises.tested_timeout_s
             keeps = cycle(run.random.sample([False, True], 2))
-            self._shared = Shared(crew, board, faults, run.recorder, methods, expires, keeps)
+            self._shared = Shared(crew, board, faults, run.recorder, methods, timeout_s, keeps)
             yield Started(
                 dict.fromkeys(names, "a worker"),
                 faults if self.schedule.steps else None,
@@ -181,7 +183,10 @@ class Library(Subject):
         interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
         call_s = max(promises.patience, interval_s if "pause-worker" in families else 0)  # a call outlasts its pause
         self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=call_s)
-        self.schedule = plan_faults(self.config, families, [*crew.workers], promises.loss_s)
+        turns = turns_of(families if self.may_go_on else (), has_points=has_calls)
+        self.schedule = plan_faults(self.config, families, [*crew.workers], promises.loss_s, turns)
+        self.config = replace(self.config, time_limit_s=limit_with(self.config, self.schedule))
+        self.promises = replace(promises, time_limit=self.config.time_limit_s)
         crew.pause_s = min(promises.loss_s, interval_s)
         crew.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
 
@@ -205,6 +210,7 @@ class Library(Subject):
             next_fault_s=shared.faults.next_s,
             absent=newcomers(seats),
             kills_s=[step.start_s for step in self.schedule.steps if step.kind == KILL_SERVER],
+            is_paused=shared.crew.is_paused,
         )
         return Seated(seats, partial(work.start, self.checked.steps))
 

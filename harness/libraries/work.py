@@ -109,6 +109,7 @@ class Work:
         next_fault_s: returns the start of the earliest fault that is not over; infinity if there is none.
         absent: the newcomers that have not started yet.
         kills_s: when the server will be killed.
+        is_paused: returns whether a worker is paused.
     """
 
     board: Board
@@ -118,6 +119,7 @@ class Work:
     next_fault_s: Callable[[], float]
     absent: list[str]
     kills_s: Sequence[float] = ()
+    is_paused: Callable[[], bool] = lambda: False
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
     _lull_s: float = 0.0
@@ -240,6 +242,11 @@ class Work:
             yield ending
             yield ROUND_S
             return
+        if ending.key is None and self.promises.tested_timeout_s and self.is_paused():
+            yield from self._outlast(self.is_paused)  # what the paused worker does next must meet a holder
+            yield ending
+            yield ROUND_S
+            return
         if self._is_rush() and ending.f != "die":
             yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
             yield ending
@@ -248,7 +255,8 @@ class Work:
         drawn = random.choices([*FATES], [*FATES.values()])[0] if self._running() else "brief"
         match next(self._fates, drawn):
             case "host" if self.absent:
-                yield from self._host(longest_s)
+                newcomer = self.absent.pop()
+                yield from self._outlast(lambda: newcomer not in self.board.present)
             case "longest":
                 self._begin_lull(ending, LULL * longest_s)
                 yield longest_s
@@ -284,10 +292,11 @@ class Work:
         if ending.key is None and (end_s := self.now_s() + length_s) < self.next_fault_s():
             self._lull_s = end_s
 
-    def _host(self, longest_s: float) -> Script:
-        """Invite a newcomer, and wait until it has had some rounds to ask."""
-        newcomer, until_s = self.absent.pop(), self.now_s() + longest_s
-        while newcomer not in self.board.present and self.now_s() < until_s - 4 * ROUND_S:
+    def _outlast(self, goes_on: Callable[[], bool]) -> Script:
+        """Wait while something goes on and for some more rounds, but no longer than the longest hold."""
+        longest_s = self.promises.longest_hold_s
+        until_s = self.now_s() + longest_s
+        while goes_on() and self.now_s() < until_s - 4 * ROUND_S:
             yield ROUND_S
         yield min(4 * ROUND_S, longest_s)
 

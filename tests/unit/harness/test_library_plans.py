@@ -1,0 +1,56 @@
+"""What a run of a library plans, without a clock: its faults, and the holds of its workers."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from kingslayer.config import RunConfig
+from kingslayer.harness.libraries.faults import FIRST_POINTS, GROUPS, limit_with, plan_faults, turns_of
+from kingslayer.harness.libraries.promises import Promises
+from kingslayer.harness.libraries.work import ROUND_S, Board, Work
+from kingslayer.op import Call
+
+FAMILIES = ["pause-worker", "kill-worker", *GROUPS["connections"]]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_each_fault_gets_its_turns(seed):
+    """A pause comes at each first point, however many families there are, and the earlier faults stay as they were."""
+    config, seats = RunConfig(system="Lock", seed=seed, time_limit_s=20, interval_s=2.6), ["w1", "w2"]
+    short, full = (plan_faults(config, FAMILIES, seats, 1.3, turns) for turns in ({}, turns_of(FAMILIES)))
+    assert Counter(step.kind for step in full.steps) == turns_of(FAMILIES)
+    pauses = [step.params for step in full.steps if step.kind == "pause-worker"]
+    assert {(each["call"], each["request"]) for each in pauses} == {*FIRST_POINTS}
+    assert full.steps[: len(short.steps)] == short.steps
+    assert [step.fault for step in full.steps] == [*range(len(full.steps))]
+    assert limit_with(config, short) == 20 < full.steps[-1].stop_s <= limit_with(config, full)
+
+
+class Clock:
+    """Runs one script in virtual time."""
+
+    now_s = 0.0
+
+    def calls(self, script, answer):
+        """Yield the name of each call. `answer` gives its outcome."""
+        outcome = None
+        while True:
+            try:
+                step = script.send(outcome)
+            except StopIteration:
+                return
+            if isinstance(step, Call):
+                yield step.f
+                outcome = answer(step.f)
+            else:
+                self.now_s, outcome = self.now_s + step + 1e-9, None
+
+
+def test_a_hold_outlasts_the_pause_of_another_worker():
+    """So the second half of the paused worker's release meets a holder, and others ask afterwards."""
+    clock, promises = Clock(), Promises(1, True, 20, 10)
+    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 0, [], is_paused=lambda: clock.now_s < 0.5)
+    calls = clock.calls(work.lock("w1", Random(1)), lambda _: "ok")
+    assert (next(calls), next(calls)) == ("acquire", "release")
+    assert 0.5 + 3 * ROUND_S < clock.now_s < promises.timeout
