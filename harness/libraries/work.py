@@ -125,6 +125,7 @@ class Work:
     _lull_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
+    _resigns: bool = False
     _believed_s: dict[str, float] = field(default_factory=dict)
     _fates: Iterator[str] = field(default_factory=lambda: iter(FIRST_FATES))
 
@@ -183,7 +184,7 @@ class Work:
                 yield from self._hold(ending, random)
 
     def elector(self, seat: str, random: Random) -> Script:
-        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies."""
+        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn."""
         since_s, is_last = None, False
         while since_s is not None or self._needs_grant():
             yield POLL_S - self.now_s() % POLL_S
@@ -196,13 +197,24 @@ class Work:
             if since_s is None:
                 since_s, is_last = self.now_s(), self._granted(seat, least=0)
             if self._may_go(seat, since_s):
-                if "resign" in self.methods and random.random() < 0.5:
-                    yield Call("resign")
+                self._resigns = "resign" in self.methods and not self._resigns
+                if self._resigns and (yield Call("resign")) == "ok":
+                    yield from self._await_successor(seat)
+                    if not self._needs_grant():
+                        return
                 if not self._is_handed_over:
                     yield Call("die")
                 since_s, self._progress_s = None, self.now_s()
                 if is_last:
                     return
+
+    def _await_successor(self, seat: str) -> Script:
+        """Keep an elector that has resigned alive until somebody leads. Its death would hide that it still renews."""
+        self._progress_s = self.now_s()
+        while self.board.holder == seat and self._needs_grant():
+            yield POLL_S - self.now_s() % POLL_S
+            if (yield Call("lead")) == "ok":
+                return
 
     def _may_go(self, seat: str, since_s: float) -> bool:
         """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""

@@ -1,6 +1,8 @@
 """What a run of a library plans, without a clock: its faults, and the holds of its workers."""
 
+import math
 from collections import Counter
+from itertools import islice
 from random import Random
 
 import pytest
@@ -54,3 +56,18 @@ def test_a_hold_outlasts_the_pause_of_another_worker():
     calls = clock.calls(work.lock("w1", Random(1)), lambda _: "ok")
     assert (next(calls), next(calls)) == ("acquire", "release")
     assert 0.5 + 3 * ROUND_S < clock.now_s < promises.timeout
+
+
+def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():
+    """Its death would end a lease that the library wrongly goes on renewing."""
+    clock, board, asked = Clock(), Board("r"), []
+
+    def answer(call):
+        asked.append(call)
+        return "fail" if "resign" in asked[:-1] else "ok"
+
+    work = Work(board, ("resign",), Promises(1, False, 60, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
+    calls = clock.calls(work.elector("w1", Random(1)), answer)
+    assert Counter(islice(calls, 200)) == {"lead": 199, "resign": 1}
+    board.holder = "w2"
+    assert next(calls) == "die"
