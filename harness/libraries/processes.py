@@ -193,11 +193,17 @@ async def forking(name: str, recipe: Recipe) -> AsyncIterator[Forker]:
 
 
 def _own_modules() -> Modules:
-    """Return the modules of this process that are not installed libraries."""
+    """Return the modules of this process that are not installed libraries.
+
+    A module without a file counts only as the package of one that has a file. A library makes the others by itself,
+    as six makes `six.moves`.
+    """
     found = {}
     for name, module in [*sys.modules.items()]:
         known = getattr(module, "__dict__", {})
         file, folders = known.get("__file__"), known.get("__path__")
         if name.partition(".")[0] not in sys.stdlib_module_names and "-packages" not in str(file):
             found[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
-    return found
+    with_file = [name for name, (file, _) in found.items() if file]
+    needed = {name.rsplit(".", up)[0] for name in with_file for up in range(name.count(".") + 1)}
+    return {name: each for name, each in found.items() if name in needed}

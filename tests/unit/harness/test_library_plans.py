@@ -1,14 +1,17 @@
-"""What a run of a library plans, without a clock: its faults, and the holds of its workers."""
+"""What a run of a library plans, without a clock: its faults, and the modules and holds of its workers."""
 
 import math
+import sys
 from collections import Counter
 from itertools import islice
 from random import Random
+from types import ModuleType
 
 import pytest
 
 from kingslayer.config import RunConfig
 from kingslayer.harness.libraries.faults import FIRST_POINTS, GROUPS, limit_with, plan_faults, turns_of
+from kingslayer.harness.libraries.processes import _own_modules
 from kingslayer.harness.libraries.promises import Promises
 from kingslayer.harness.libraries.work import ROUND_S, Board, Work
 from kingslayer.op import Call
@@ -27,6 +30,15 @@ def test_each_fault_gets_its_turns(seed):
     assert full.steps[: len(short.steps)] == short.steps
     assert [step.fault for step in full.steps] == [*range(len(full.steps))]
     assert limit_with(config, short) == 20 < full.steps[-1].stop_s <= limit_with(config, full)
+
+
+def test_a_worker_lets_a_library_make_its_own_modules(monkeypatch):
+    """An empty package in place of `six.moves` would break the import of each library that uses six."""
+    files = {"lib": "/site-packages/lib.py", "lib.moves": None, "mine": None, "mine.test": "/mine/test.py"}
+    for name, file in files.items():
+        monkeypatch.setitem(sys.modules, name, ModuleType(name))
+        sys.modules[name].__file__ = file
+    assert _own_modules().keys() & files == {"mine", "mine.test"}
 
 
 class Clock:
