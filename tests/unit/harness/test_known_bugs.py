@@ -1,5 +1,6 @@
 """The search for published bugs: its table, the test of a cause, and its results for a bug of the system memory."""
 
+import io
 import re
 import tomllib
 
@@ -8,11 +9,13 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.config import RunConfig
+from kingslayer.errors import ClusterError
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.cluster import session
 from kingslayer.verdict import Summary
 from tests.attacks.known_bugs.__main__ import of_runs
+from tests.attacks.known_bugs.examples import anomalies_in, pins_of
 from tests.attacks.known_bugs.rows import Fits, Row, read_rows
 from tests.attacks.known_bugs.searches import Searches
 from tests.source import ROOT
@@ -66,6 +69,26 @@ def test_a_result_says_how_much_was_searched(stale):
     valid, error = (replace(stale, summary=Summary(verdict=verdict)) for verdict in ("valid", "error"))
     results = [of_runs(ROW, runs, ("found", "clean")) for runs in ([valid, stale, stale], [valid, error], [error], [])]
     assert [*map(str, results)] == ["found after 1.0 min", "clean in 1.0 min", "not run", "not run"]
+
+
+def test_an_example_pins_both_versions_of_each_library():
+    """Each version has an environment of its own."""
+    assert all(len({*pins_of(row).values()}) == 2 for row in read_rows() if row.library)
+
+
+def test_only_a_verdict_of_an_example_counts():
+    """An anomaly counts whether it was expected or not. A test that breaks makes no version clean."""
+
+    def report(*ends):
+        cases = "".join(f'<testcase name="t">{end}</testcase>' for end in ends)
+        return io.StringIO(f"<all>{cases}</all>")
+
+    expected, missed = '<skipped type="pytest.xfail" message="stuck"/>', '<failure message="Failed: DID NOT RAISE"/>'
+    unexpected = '<failure message="kingslayer.errors.AnomalyFound: lost job&#10;more"/>'
+    assert anomalies_in(report("", expected, missed, unexpected)) == ["t: stuck", "t: lost job"]
+    for end in ('<failure message="Inconclusive"/>', '<error message="no import"/>', '<skipped message="no server"/>'):
+        with pytest.raises(ClusterError):
+            anomalies_in(report(end))
 
 
 def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
