@@ -2,6 +2,7 @@
 
 from functools import cache, partial
 
+import kombu
 import pytest
 from celery import Celery
 
@@ -26,6 +27,7 @@ def test_jobs_outlive_a_pause(redis_address):
     queue(server=redis_address, faults="pause-worker").check("at least once")
 
 
+@pytest.mark.skipif(kombu.VERSION < (5, 4), reason="it looks for overdue tasks only every 100 s")
 @pytest.mark.finds("job ran twice at once")
 def test_a_job_outlasts_the_visibility_timeout(redis_address):
     """As documented, Redis hands out such a task again, without any fault."""

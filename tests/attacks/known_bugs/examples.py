@@ -12,6 +12,7 @@ from kingslayer.errors import ClusterError, UsageError
 from tests.source import ROOT
 
 EXAMPLES = ROOT / "examples" / "libraries"
+SKIPPED = "skipped[@type='pytest.skip']"
 
 
 class Tests(NamedTuple):
@@ -43,10 +44,13 @@ def anomalies_in(junit):
     """Return the anomalies in a report of pytest, such as "test_lock: double grant".
 
     Raises:
-        ClusterError: a test has no verdict, so it makes no version clean.
+        ClusterError: a test is broken, or all are skipped. That makes no version clean.
     """
     found = []
-    for case in ElementTree.parse(junit).iter("testcase"):
+    cases = [each for each in ElementTree.parse(junit).iter("testcase") if each.find(SKIPPED) is None]
+    if not cases:
+        raise ClusterError("no test of the example has run")
+    for case in cases:
         for end in (each for each in case if each.tag in ("error", "failure", "skipped")):
             said = end.get("message", "").partition("\n")[0]
             if end.get("type") == "pytest.xfail" or "AnomalyFound: " in said:

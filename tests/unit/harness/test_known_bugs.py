@@ -85,8 +85,9 @@ def test_only_a_verdict_of_an_example_counts():
 
     expected, missed = '<skipped type="pytest.xfail" message="stuck"/>', '<failure message="Failed: DID NOT RAISE"/>'
     unexpected = '<failure message="kingslayer.errors.AnomalyFound: lost job&#10;more"/>'
-    assert anomalies_in(report("", expected, missed, unexpected)) == ["t: stuck", "t: lost job"]
-    for end in ('<failure message="Inconclusive"/>', '<error message="no import"/>', '<skipped message="no server"/>'):
+    skipped = '<skipped type="pytest.skip" message="no server"/>'
+    assert anomalies_in(report("", skipped, expected, missed, unexpected)) == ["t: stuck", "t: lost job"]
+    for end in ('<failure message="Inconclusive"/>', '<error message="no import"/>', skipped):
         with pytest.raises(ClusterError):
             anomalies_in(report(end))
 
