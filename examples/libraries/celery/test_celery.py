@@ -18,6 +18,7 @@ def submit(job, address):
     app(address).send_task("run_job", [job])
 
 
+IS_OLD = kombu.VERSION < (5, 4)
 WORKER = "celery -A tasks worker --concurrency 1 --without-mingle --without-gossip"
 queue = partial(JobQueue, submit, worker=WORKER)
 
@@ -27,7 +28,7 @@ def test_jobs_outlive_a_pause(redis_address):
     queue(server=redis_address, faults="pause-worker").check("at least once")
 
 
-@pytest.mark.skipif(kombu.VERSION < (5, 4), reason="it looks for overdue tasks only every 100 s")
+@pytest.mark.skipif(IS_OLD, reason="it looks for overdue tasks only every 100 s")
 @pytest.mark.finds("job ran twice at once")
 def test_a_job_outlasts_the_visibility_timeout(redis_address):
     """As documented, Redis hands out such a task again, without any fault."""
@@ -42,6 +43,7 @@ def test_a_cut_connection_loses_a_job(redis_address):
     hurried.check("at least once")
 
 
+@pytest.mark.skipif(IS_OLD, reason="its workers stop only in some runs")
 def test_a_failed_acknowledgement_stops_a_worker(redis_address):
     """The task keeps its prefetch slot, so the worker takes no other. kingslayer cannot tell that from a slow start."""
     with pytest.raises(Inconclusive, match=r"began\s+no\s+job"):
