@@ -9,12 +9,12 @@ from kingslayer import Workers
 
 
 class Lock:
-    """The first worker reads and the others write, so all exclude each other. A refused worker stays in the line."""
+    """The worker that starts late reads, the others write: so all exclude each other. A refused one stays in line."""
 
     def __init__(self, worker, address):
         self.client, self.waiting = KazooClient(address), None
         self.client.start()
-        self.lock = (self.client.ReadLock if worker.startswith("w1-") else self.client.WriteLock)("/lock")
+        self.lock = (self.client.ReadLock if worker.startswith("w4-") else self.client.WriteLock)("/lock")
 
     def acquire(self):
         if self.waiting is None:
