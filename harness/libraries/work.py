@@ -122,6 +122,7 @@ class Work:
     is_paused: Callable[[], bool] = lambda: False
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
+    _faulty_s: float = -math.inf
     _lull_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
@@ -220,6 +221,9 @@ class Work:
         """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""
         now_s, timeout_s = self.now_s(), self.promises.timeout or 0
         overlap_s = (self.promises.deadline or 0) + OVERLAP_S
+        self._faulty_s = now_s if self.next_fault_s() <= now_s else self._faulty_s
+        if now_s - self._faulty_s < OVERLAP_S / 2:  # a leader that was paused has not been asked again yet
+            return False
         if any(other != seat and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
         if not self._running() and len(self._believed_s) > 1:  # the first leader must show that it renews

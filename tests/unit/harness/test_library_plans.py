@@ -83,3 +83,11 @@ def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():
     assert Counter(islice(calls, 200)) == {"lead": 199, "resign": 1}
     board.holder = "w2"
     assert next(calls) == "die"
+
+
+def test_an_elector_stays_for_some_polls_after_a_heal():
+    """Its predecessor may have been paused, and still believe that it leads."""
+    clock, promises = Clock(), Promises(1, False, 60, 10, 1)
+    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, [])
+    assert "die" in clock.calls(work.elector("w1", Random(1)), lambda _: "ok")
+    assert 5.5 < clock.now_s < 6
