@@ -223,7 +223,8 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
         if facet_factory(system.facets, config.facet(name)) is None:
             known = ", ".join(system.facets) or "none"
             what = f"{system.name} has no facet {config.facet(name)!r}, which the workload {config.workload} needs"
-            raise UsageError(what, f"choose another --workload: the facets of {system.name} are {known}")
+            fitting = ", ".join(workloads.fitting(system.facets)) or "none"
+            raise UsageError(what, f"choose another --workload ({fitting}): the facets of {system.name} are {known}")
 
 
 def workloads_for_bug(system: System, bug: object) -> list[str]:

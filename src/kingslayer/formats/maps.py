@@ -22,7 +22,7 @@ from kingslayer.formats.edn_atoms import Keyword, Symbol
 from kingslayer.formats.names import MEMBERS, OF_EVENTS, Renames, plain_name
 from kingslayer.formats.records import Collector, Members, Place, Records
 from kingslayer.formats.times import NUMBER, read_time
-from kingslayer.formats.unknown_members import HARMLESS, rename_hint
+from kingslayer.formats.unknown_members import HARMLESS, others_hint, rename_hint
 from kingslayer.formats.values import to_json
 from kingslayer.limits import cut
 from kingslayer.op import ANSWERS, GIVES
@@ -50,7 +50,8 @@ class _Map:
         if not self.others:
             return self.place.error(reason)
         names = cut(", ".join(f'"{name}"' for name in self.others))
-        return self.place.error(f"{reason}; its unknown members are {names}", rename_hint([*self.others], member))
+        hint = others_hint([*self.others], self.known, member) or rename_hint([*self.others], member)
+        return self.place.error(f"{reason}; its unknown members are {names}", hint)
 
 
 class Maps:

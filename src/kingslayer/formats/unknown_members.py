@@ -7,7 +7,7 @@ lines. Other unknown members are harmless, and the result names them. A large fi
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
@@ -54,6 +54,15 @@ def rename_hint(names: Sequence[str], member: str) -> str:
     name = _likeliest(names, member)
     rename, ignore = (command_line(["--rename", f"{name}={new}"]) for new in (member, ""))
     return f'if "{name}" is the {member}, add {rename}; if it does not matter, add {ignore}'
+
+
+def others_hint(names: Sequence[str], known: Container[str], member: str) -> str:
+    """Return how to rename unknown members that look like other missing ones; "" if one looks like `member`."""
+    if any(_is_like(name, member) for name in names):
+        return ""
+    likely = {name: other for other in _LIKE if other not in known for name in names if name in _LIKE[other]}
+    renames = ",".join(f"{name}={other}" for name, other in likely.items())
+    return f"say what they are, perhaps with {command_line(['--rename', renames])}" if likely else ""
 
 
 def refuse_other_times(records: Records, order: Rows) -> None:
