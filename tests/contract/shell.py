@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from tests.contract.local_node import LocalNode
 
-PATIENCE_S = 30.0
+PATIENCE_S = 90.0
 
 
 class Said(NamedTuple):

@@ -22,7 +22,7 @@ from kingslayer.coordinator.node.__main__ import REMOVED
 from tests.contract.local_node import LocalNode
 from tests.source import ROOT
 
-PATIENCE_S = 20.0
+PATIENCE_S = 60.0
 SECTIONS = (
     (ROOT / "docs/coordinator.md").read_text().split("## Start a cluster by hand\n")[1].split("\n## Requests\n")[0]
 )

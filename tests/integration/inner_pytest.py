@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.integration.judged import STRETCHES, tell_of_repeat
+from tests.repeats import STRETCHES, tell_of_repeat
 
 TIMEOUT_S = 500
 """The first session on a machine fetches its servers."""

@@ -1,34 +1,22 @@
-"""Whole runs that must come to a verdict, on slow machines too.
-
-A run that proves nothing is done again in slower motion, and pytest's summary of warnings says so. A run with an
-anomaly never is.
-"""
+"""Whole runs of the command that must come to a verdict, on slow machines too."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
-import warnings
 from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
-from kingslayer.errors import AnomalyFound, Inconclusive
+from kingslayer.errors import Inconclusive
 from kingslayer.harness.run.store import RunFolder
 from tests.integration.own_cache import environment
-
-T = TypeVar("T")
+from tests.repeats import conclusive
 
 COMMAND: Final = Path(sys.executable).with_name("kingslayer")
 INCONCLUSIVE: Final = (3, 4)
 """Exit codes. A bug of the harness ends with 5."""
-
-STRETCHES: Final = (1, 2, 4)
-"""By so much the times of the first, second and third run are multiplied.
-
-The time between faults grows with the run: more faults would leave no more time in which anything succeeds.
-"""
 
 
 class Judged(NamedTuple):
@@ -36,34 +24,6 @@ class Judged(NamedTuple):
 
     done: subprocess.CompletedProcess[str]
     summary: dict[str, Any]
-
-
-def tell_of_repeat(why: object) -> None:
-    """Put a line into pytest's summary. pyproject.toml exempts it from being an error."""
-    warnings.warn(f"a run is repeated: {str(why)[-600:]}", stacklevel=1)
-
-
-def conclusive(run: Callable[[int], T]) -> T:
-    """Return the result of the first `run(stretch)` that does not raise Inconclusive."""
-    for stretch in STRETCHES[:-1]:
-        try:
-            return run(stretch)
-        except Inconclusive as error:
-            tell_of_repeat(error)
-    return run(STRETCHES[-1])
-
-
-def found(run: Callable[[int], object]) -> str:
-    """Return the message of the first `run(stretch)` that raises AnomalyFound. A short run may miss a bug."""
-
-    def search(stretch: int) -> str:
-        try:
-            run(stretch)
-        except AnomalyFound as error:
-            return str(error)
-        raise Inconclusive("the bug did not show")
-
-    return conclusive(search)
 
 
 def judged(

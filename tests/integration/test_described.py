@@ -14,8 +14,9 @@ import pytest
 from kingslayer.clusters.systems.redis import Redis
 from kingslayer.facets import PROTOCOLS
 from tests.integration.inner_pytest import passed
-from tests.integration.judged import COMMAND, INCONCLUSIVE, STRETCHES, judged
+from tests.integration.judged import COMMAND, INCONCLUSIVE, judged
 from tests.integration.test_own_builds import static_etcd  # noqa: F401 (a fixture)
+from tests.repeats import STRETCHES
 from tests.source import ROOT
 
 pytestmark = pytest.mark.netns

@@ -19,7 +19,7 @@ from kingslayer.harness.maelstrom.options import Options
 from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
-from tests.integration.judged import conclusive, found
+from tests.repeats import conclusive, finds
 from tests.source import ROOT
 from tests.unit.harness.test_maelstrom_parts import NODE
 
@@ -50,9 +50,7 @@ def test_the_last_fault_outlasts_the_clients(faults: tuple[str, ...], seed: int)
 def test_a_broadcast_that_never_retries_loses_elements(maelstrom: Maelstrom) -> None:
     """Each request makes up for earlier partitions, but nothing does for the last one."""
     node = program("piggyback")
-    assert "lost element" in found(
-        lambda by: maelstrom(*node, nodes=3, nemesis="partition", time_limit=4 * by, rate=100)
-    )
+    finds("lost element", lambda by: maelstrom(*node, nodes=3, nemesis="partition", time_limit=4 * by, rate=100))
 
 
 def test_a_store_without_cas_does_not_pass(maelstrom: Maelstrom) -> None:
@@ -64,7 +62,7 @@ def test_a_store_without_cas_does_not_pass(maelstrom: Maelstrom) -> None:
 def test_offsets_that_are_off_by_one_end_the_final_polls(maelstrom: Maelstrom, tmp_path: Path) -> None:
     """Polls never reach the last confirmed offset."""
     node = program("shifted_all")
-    assert "duplicate element" in found(lambda _: maelstrom(*node, workload="kafka", nodes=1, time_limit=1))
+    finds("duplicate element", lambda _: maelstrom(*node, workload="kafka", nodes=1, time_limit=1))
     assert RunFolder(tmp_path / "latest").summary().ops.invoke < 200
 
 
@@ -98,7 +96,7 @@ def test_a_kill_loses_what_is_only_in_memory(maelstrom: Maelstrom, tmp_path: Pat
     """The node gets init and topology again. After a pause it has everything."""
     paused = conclusive(lambda by: maelstrom(*NODE, "broadcast", nodes=1, nemesis="pause", time_limit=2 * by))
     assert [(each.kind, each.verified) for each in paused.summary.faults] == [("pause", True)] * 2
-    assert "lost element" in found(lambda by: maelstrom(*NODE, "broadcast", nodes=1, nemesis="kill", time_limit=2 * by))
+    finds("lost element", lambda by: maelstrom(*NODE, "broadcast", nodes=1, nemesis="kill", time_limit=2 * by))
     summary = RunFolder(tmp_path / "latest").summary()
     assert [each.verified for each in summary.faults] == [True] * 2
     assert [summary.statistics.messages_by_type[name] for name in ("init_ok", "topology_ok")] == [3, 3]

@@ -12,8 +12,8 @@ import pytest
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.plugin.programs import Maelstrom
-from tests.integration.judged import conclusive, found
 from tests.integration.waiting import until_now
+from tests.repeats import conclusive, finds
 from tests.unit.harness.test_maelstrom_parts import NODE
 
 
@@ -22,7 +22,7 @@ def test_right_and_wrong_programs(workload: str, tmp_path: Path) -> None:
     """Under a partition, the example passes each workload, and its wrong variant fails."""
     maelstrom = Maelstrom(tmp_path, workload=workload, recovery_time=2, rate=50, latency=1, nemesis="partition", seed=1)
     conclusive(lambda stretch: maelstrom(*NODE, workload, nodes=2, time_limit=2 * stretch))
-    found(lambda stretch: maelstrom(*NODE, workload, "wrong", nodes=2, time_limit=2 * stretch))
+    finds("INVALID", lambda stretch: maelstrom(*NODE, workload, "wrong", nodes=2, time_limit=2 * stretch))
 
 
 def test_the_fixture_needs_no_option(tmp_path: Path) -> None:

@@ -9,7 +9,8 @@ import pytest
 
 from kingslayer.errors import Inconclusive
 from tests.integration.inner_pytest import passed
-from tests.integration.judged import COMMAND, INCONCLUSIVE, conclusive
+from tests.integration.judged import COMMAND, INCONCLUSIVE
+from tests.repeats import conclusive
 
 MAIN = "register or lock or election or task-claim"
 LEFT_OUT = "lease or txn-register or bank"

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer import AnomalyFound, ContractError, JobQueue, Server, UsageError, run_job, run_job_async
+from kingslayer import ContractError, JobQueue, Server, UsageError, run_job, run_job_async
 from kingslayer.harness.check import check
 from kingslayer.harness.jobs import subject
 from tests import job_queue
+from tests.repeats import finds
 from tests.source import ROOT
 
 PROGRAM = [sys.executable, job_queue.__file__]
@@ -56,15 +57,19 @@ def test_a_correct_queue_is_valid() -> None:
 
 def test_a_queue_that_forgets_loses_jobs_and_repeats_none() -> None:
     """A kill reaches the child in which the job runs, although that has a process group of its own."""
-    with pytest.raises(AnomalyFound, match=r"(?s)^lost job.*cut\s+short") as found:
-        queue("forgets", faults="kill-worker", interval=1, patience=2).check("at least once", "at most once")
-    assert "twice" not in str(found.value)
+    said = finds(
+        r"(?s)^lost job.*cut\s+short",
+        lambda _: queue("forgets", faults="kill-worker", interval=1, patience=2).check("at least once", "at most once"),
+    )
+    assert "twice" not in said
 
 
 def test_a_paused_job_runs_twice_at_once() -> None:
     """Its lease ends, and nothing guards the job. The report speaks of jobs and workers."""
-    with pytest.raises(AnomalyFound, match="job ran twice"):
-        queue("unguarded", faults="pause-worker", patience=1).check("at most once", "never at the same time")
+    finds(
+        "job ran twice",
+        lambda _: queue("unguarded", faults="pause-worker", patience=1).check("at most once", "never at the same time"),
+    )
     summary, _ = check(Path("store/latest"), "", None, print)
     assert {each.kind for each in summary.anomalies} == {"job ran twice", "job ran twice at once"}
     assert "submitted the job" in Path("store/latest/report.html").read_text()

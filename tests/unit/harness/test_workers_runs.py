@@ -13,11 +13,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from kingslayer import AnomalyFound, Inconclusive, UsageError, Workers
+from kingslayer import Inconclusive, UsageError, Workers
 from kingslayer.harness.check import check
 from kingslayer.harness.cluster.client_processes.parent import state_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.serve import listing
+from tests.repeats import finds
 from tests.unit.harness.file_libraries import Elector, Guarded, Lease, Queue, RecordLock
 
 TIMEOUT_S = 0.4
@@ -64,15 +65,15 @@ class Memory:
 
 def test_a_long_hold_shows_a_lock_that_ends():
     """This one ends only if nobody has asked for it for a while."""
-    with pytest.raises(AnomalyFound, match="double grant"):
-        Workers(Memory("ends").connect, count=3, time_limit=3, seed=1).check_lock()
+    finds("double grant", lambda by: Workers(Memory("ends").connect, count=3, time_limit=3 * by, seed=1).check_lock())
 
 
 def test_a_newcomer_starts_during_a_hold():
     """The report speaks of workers and the library, and it and the list of runs name the test."""
-    with pytest.raises(AnomalyFound, match="double grant") as found:
-        Workers(Memory("newcomer").connect, count=2, time_limit=2, seed=1).check_lock()
-    said = " ".join(str(found.value).split())
+    said = finds(
+        "double grant", lambda by: Workers(Memory("newcomer").connect, count=2, time_limit=2 * by, seed=1).check_lock()
+    )
+    said = " ".join(said.split())
     assert "The library broke a promise" in said
     assert "Meanwhile worker w2 had started" in said
     page = (latest().path / "report.html").read_text()
@@ -87,21 +88,28 @@ def test_a_cancelled_acquire_must_leave_nothing():
     """The fault is verified and in the history."""
     summary = Workers(Memory().connect, count=3, faults="all", time_limit=1, seed=1).check_lock()
     assert {(fault.kind, fault.verified) for fault in summary.faults} == {("cancel", True)}
-    with pytest.raises(AnomalyFound, match=r"(?s)stuck.*cancelled\s+at\s+test_workers_runs.py"):
-        Workers(Memory("leaks").connect, count=3, faults="cancel", time_limit=1, patience=1, seed=1).check_lock()
+    finds(
+        r"(?s)stuck.*cancelled\s+at\s+test_workers_runs.py",
+        lambda by: Workers(
+            Memory("leaks").connect, count=3, faults="cancel", time_limit=by, patience=1, seed=1
+        ).check_lock(),
+    )
 
 
 def test_an_object_stays_in_use_after_a_cancel():
     """This one takes every answer for a yes from then on."""
-    with pytest.raises(AnomalyFound, match="double grant"):
-        Workers(Memory("confused").connect, count=3, faults="cancel", interval=0.3, time_limit=1.5, seed=1).check_lock()
+    finds(
+        "double grant",
+        lambda by: Workers(
+            Memory("confused").connect, count=3, faults="cancel", interval=0.3, time_limit=1.5 * by, seed=1
+        ).check_lock(),
+    )
 
 
 def test_processes_judge_a_record_lock_rightly(tmp_path):
     """Threads share it, and the message says so; it comes free when a worker is killed."""
     lock = partial(RecordLock, tmp_path)
-    with pytest.raises(AnomalyFound, match=r"POSIX\s+record\s+lock"):
-        Workers(lock, count=3, time_limit=0.5).check_lock()
+    finds(r"POSIX\s+record\s+lock", lambda by: Workers(lock, count=3, time_limit=0.5 * by).check_lock())
     summary = InProcesses(lock, refusals=BlockingIOError, faults="all", time_limit=2.5).check_lock()
     assert {fault.kind for fault in summary.faults if fault.verified} == {"pause-worker", "kill-worker"}
 
@@ -109,24 +117,29 @@ def test_processes_judge_a_record_lock_rightly(tmp_path):
 @pytest.mark.long
 def test_a_lock_of_threads_hides_nothing_in_processes(tmp_path):
     """Each process imports the module anew."""
-    with pytest.raises(AnomalyFound, match="double grant"):
-        InProcesses(partial(Guarded, tmp_path), time_limit=2).check_lock()
+    finds("double grant", lambda by: InProcesses(partial(Guarded, tmp_path), time_limit=2 * by).check_lock())
 
 
 def test_a_kill_comes_between_two_requests(tmp_path):
     """A lock that is taken in one step and given its expiry in another is stuck; the stored run says the same."""
     lock = partial(Lease, tmp_path, TIMEOUT_S, "two steps")
-    with pytest.raises(AnomalyFound, match=r"(?s)stuck.*kill-worker\s+w\d\s+inside\s+acquire"):
-        InProcesses(lock, timeout=TIMEOUT_S, faults="kill", time_limit=2, patience=2).check_lock()
+    finds(
+        r"(?s)stuck.*kill-worker\s+w\d\s+inside\s+acquire",
+        lambda by: InProcesses(lock, timeout=TIMEOUT_S, faults="kill", time_limit=2 * by, patience=2).check_lock(),
+    )
     again, _ = check(latest().path, "", None, print)
     assert again.anomalies == latest().summary().anomalies
 
 
 def test_an_elector_is_judged_by_its_deadline(tmp_path):
     """A paused leader has a successor, and must be told so when it goes on."""
-    options = {"timeout": TIMEOUT_S, "faults": "pause", "time_limit": 5, "count": 2}
-    with pytest.raises(AnomalyFound, match="two leaders at once"):
-        InProcesses(partial(Elector, tmp_path, TIMEOUT_S, "deaf"), **options).check_leader()
+    options = {"timeout": TIMEOUT_S, "faults": "pause", "count": 2}
+    finds(
+        "two leaders at once",
+        lambda by: InProcesses(
+            partial(Elector, tmp_path, TIMEOUT_S, "deaf"), time_limit=5 * by, **options
+        ).check_leader(),
+    )
 
 
 def test_an_async_campaign_is_cancelled_when_its_worker_dies():
@@ -222,5 +235,9 @@ def test_a_correct_queue_is_valid_under_all_faults(tmp_path, seed):
 def test_a_task_must_come_back_after_a_kill_inside_its_claim(tmp_path):
     """Its twin is the correct queue."""
     queue = partial(Queue, tmp_path, TIMEOUT_S, "two steps")
-    with pytest.raises(AnomalyFound, match="lost task"):
-        InProcesses(queue, timeout=TIMEOUT_S, faults="kill", time_limit=2, interval=3, patience=2).check_claims()
+    finds(
+        "lost task",
+        lambda by: InProcesses(
+            queue, timeout=TIMEOUT_S, faults="kill", time_limit=2 * by, interval=3, patience=2
+        ).check_claims(),
+    )
