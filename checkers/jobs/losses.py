@@ -98,6 +98,6 @@ def _lost(submission: Operation, runs: Runs, probes: Sequence[Operation]) -> Fin
         f"the job {job} was submitted at {at}, and {what}. From {first} to {last}, without any fault, the workers ran "
         f"{len(probes):,} later jobs and were idle in between, but did not run this one"
     )
-    why = f"But the job {job} had still not run to its end."
+    why = f"But the job {job} did not run to its end after that."
     events = events_of(submission, *cut, probes[0], probes[-1])
-    return Finding("lost job", summary, events, wrong=probes[-1], why=why)
+    return Finding("lost job", summary, events, wrong=cut[0] if cut else submission, why=why)

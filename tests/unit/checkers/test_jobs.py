@@ -79,6 +79,15 @@ def test_a_lost_job() -> None:
     assert judged(AT_LEAST_ONCE, submit("a", 10, f="probe"), *probes) == "valid"
 
 
+@pytest.mark.parametrize(("runs", "blamed"), [([], "submit"), ([run("a", "w1", 11, 12, "fail")], "run")])
+def test_the_lost_job_is_blamed(runs, blamed) -> None:
+    """A report marks the last call of that job, and no probe that did what it should."""
+    history = drawn(*done(5, 0), submit("a", 10), *runs, *done(12, 20, "probe"))
+    (anomaly,) = AT_LEAST_ONCE.check(history).anomalies
+    event = history.events[anomaly.blame.event]
+    assert (event.f, event.key) == (blamed, "a")
+
+
 @pytest.mark.parametrize(
     "rest",
     [
