@@ -15,6 +15,7 @@ from kingslayer.harness.batch.night.run import journaled
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.run.store import SCHEDULE
+from kingslayer.nemesis.schedule import file
 from kingslayer.quoting import file_name
 
 REPLAYS = 3
@@ -28,6 +29,14 @@ def minutes_of(outcomes):
 def first_fit(row, outcomes):
     """Return the runs up to the first one that shows the bug of a row; empty if none does."""
     return next((outcomes[: at + 1] for at, each in enumerate(outcomes) if row.fits.are_in(each)), [])
+
+
+def _for_any_version(path, nodes):
+    """Return a file with this schedule whose faults choose their functions anew: another version has other ones."""
+    schedule = file.load(path, nodes)
+    if [step.params.pop("site") for step in schedule.steps if step.kind == "function-point" and "site" in step.params]:
+        file.dump(schedule, path := path.with_stem("schedule-without-functions"))
+    return path
 
 
 class Searches(NamedTuple):
@@ -67,8 +76,8 @@ class Searches(NamedTuple):
 
     def replay(self, row, found):
         """Return REPLAYS runs of the fixed version, with the settings and the faults of the run that found the bug."""
-        schedule = str(Path(found.summary.store, SCHEDULE))
-        config = replace(found.config, version=row.fixed, nemesis=(), schedule=schedule)
+        schedule = _for_any_version(Path(found.summary.store, SCHEDULE), found.config.node_names())
+        config = replace(found.config, version=row.fixed, nemesis=(), schedule=str(schedule))
         with self._journal(f"{row.name} replays", config) as (store, journal):
             if left := max(0, REPLAYS - len(journal.outcomes)):
                 with self._pool(store) as pool:
