@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer import AnomalyFound, Inconclusive
 from tests.integration.inner_pytest import passed, run_pytest
+from tests.repeats import conclusive, finds
 from tests.source import ROOT
 
 pytestmark = pytest.mark.slow
@@ -41,9 +43,26 @@ def test_the_run_of_a_failed_test_is_kept(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def test_an_inconclusive_test_is_repeated(tmp_path: Path) -> None:
-    """A run that proved nothing gets a second try."""
+    """A run that proved nothing gets a second try, and a warning says so."""
     (tmp_path / "test_it.py").write_text(FAILS_ONCE.format("Inconclusive"))
-    assert sorted(passed(tmp_path, tmp_path)) == ["test_it", "test_other"]
+    with pytest.warns(UserWarning, match="a run is repeated"):
+        assert sorted(passed(tmp_path, tmp_path)) == ["test_it", "test_other"]
+
+
+def test_a_search_for_a_bug_ends_and_hides_no_anomaly() -> None:
+    """It fails if the bug never shows, and at the first anomaly of another kind."""
+    stretches = []
+    with pytest.raises(Inconclusive, match="did not show"), pytest.warns(UserWarning, match="a run is repeated"):
+        finds("stale read", stretches.append)
+    assert stretches == [1, 2, 4]
+
+    def accuse(stretch: int) -> None:
+        raise AnomalyFound("lost update" if stretch == 1 else "stale read")
+
+    with pytest.raises(AssertionError, match="lost update"):
+        finds("stale read", accuse)
+    with pytest.raises(AnomalyFound, match="lost update"):
+        conclusive(accuse)
 
 
 def test_an_anomaly_is_not_repeated(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
     """Each command of the numbered steps prints the lines that the page shows after it; "…" stands for any text."""
     parts = tokens(ROOT / "docs/tutorial.md")
     texts = [part.content for part in parts]
-    steps = parts[texts.index("1. Find a bug") : texts.index("Next")]
+    steps = parts[texts.index("1. Find a bug") : texts.index("Test a real system")]
     environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}", "COLUMNS": "100"}
     printed, compared = "", 0
     for part in steps:
