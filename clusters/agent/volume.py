@@ -30,6 +30,7 @@ NOATIME, REMOUNT, DETACH = 1024, 32, 2
 TRIES = 20
 BALLAST = ".kingslayer-ballast"
 BLOCK_BYTES = 4096
+LEFT_MAX = 4  # blocks. More were freed during the fill, and can be taken later
 
 
 class Volume:
@@ -108,7 +109,7 @@ class Volume:
                     size //= 2
         finally:
             os.close(descriptor)
-        self.left = self.room()
+        self.left = min(self.room(), LEFT_MAX)
 
     def refill(self) -> None:
         """Fill the space that was freed since `fill`. Servers delete files when the disk is full."""
