@@ -71,8 +71,10 @@ class Disk:
             await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._hit), trouble)
         else:
             await every((nodes[name].disk.fail(trouble) for name in self._hit), trouble)
-        if (during := self._params.during) not in getattr(self._cluster.system, "actions", ()):
-            return {"nodes": list(self._hit)} | ({} if during == "work" else {"during": "work"})
+        if (during := self._params.during) == "work":
+            return {"nodes": list(self._hit)}
+        if during not in getattr(self._cluster.system, "actions", ()):
+            return {"nodes": list(self._hit), "during": "work"}
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ASK_S):
                 await asyncio.gather(*(administer(self._cluster, name, during) for name in self._hit))
