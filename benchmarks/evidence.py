@@ -2,8 +2,7 @@
 
     python -m benchmarks.evidence [WORKLOAD…]
 
-The histories come from the system in memory. Each workload is recorded twice: at a steady rate, and densely by many
-clients at full speed.
+The histories come from the system in memory. Each workload is recorded twice: with 50 clients, and with 200.
 """
 
 from __future__ import annotations
@@ -26,7 +25,8 @@ TINY = {"workloads": ["set"], "time_limit_s": 12, "loads": {"light": ("--rate", 
 REPEATS = 5
 EVENTS = 100_000
 SECONDS = 25
-LOADS = {"steady": ("--rate", "2500", "--concurrency", "50"), "dense": ("--rate", "0", "--concurrency", "200")}
+USUAL = ("lock", "lease", "election", "task-claim", "watch")
+LOADS = {name: ("--rate", "2500", "--concurrency", clients) for name, clients in (("steady", "50"), ("dense", "200"))}
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))
 
 
@@ -66,7 +66,7 @@ def main(
 ) -> None:
     """Print a table."""
     print(f"  {'workload':12} {'load':8} {'events':>8} {'load':>8} {'check':>8} {f'check of {EVENTS:,}':>18}")
-    for workload in workloads or WORKLOADS:
+    for workload in workloads or USUAL:
         for name, load in loads.items():
             with tempfile.TemporaryDirectory() as folder:
                 load_s, check_s, events = seconds(workload, cut(record(workload, load, Path(folder), time_limit_s)))

@@ -47,7 +47,7 @@ def campaign_speed(seeds: int, load: str) -> float:
     return took_s["run"] / took_s["campaign"]
 
 
-def main(processes: int = 100, seeds: int = SEEDS, load: str = LOAD) -> None:
+def main(processes: int = 30, seeds: int = SEEDS, load: str = LOAD) -> None:
     """Print the figures."""
     for nodes in (1, 5):  # one node shows the cost without Raft's messages
         words = f"--nodes {nodes} {load} --nemesis {'common' if nodes > 1 else 'none'}"
