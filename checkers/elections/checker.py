@@ -172,8 +172,8 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[CertainHold]) -> Itera
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
     begins = [each.begin_ns for each in led]
     for look in looks:
-        at = bisect_right(begins, look.begin_ns)
-        if not at or look.end_ns > led[at - 1].end_ns:
+        at = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
+        if not at or look.end_ns >= led[at - 1].end_ns:
             continue
         one, value = led[at - 1], look.events[-1].value or {}
         told = (value.get("id"), value.get("term"))

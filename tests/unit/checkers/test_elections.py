@@ -113,7 +113,8 @@ CASES = [
         [A, campaign(2, 20, 41, "b", 2), resign(1, 40, 60, kind="info")],
     ),
     ("lost early", [A, leader(3, 20, 90, None)], [A, leader(3, 20, 101, None)]),
-    ("lost early", [A, leader(3, 10, 90, None)], [A, leader(3, 9, 90, None)]),
+    ("lost early", [A, leader(3, 11, 90, None)], [A, leader(3, 10, 90, None)]),
+    ("lost early", [A, leader(3, 39, 39, None), resign(1, 40, 60)], [A, resign(1, 40, 60), leader(3, 40, 40, None)]),
     (
         "lost early",
         [A, campaign(2, 20, 200, "b", 2, kind="info"), leader(3, 20, 90, "b", 2)],

@@ -123,7 +123,7 @@ def oracle(done: list[Done]) -> set[str]:
         if max(begin, start) < min(end, stop):
             kinds.add("two leaders at once")
     for look, (won, begin, end) in itertools.product(looks, reigns):
-        if begin <= look.begin and look.end <= end and (look.id, look.term) != (won.id, won.term):
+        if begin < look.begin and look.end < end and (look.id, look.term) != (won.id, won.term):
             kinds.add("lost early")
     return kinds
 
