@@ -55,7 +55,7 @@ slow: .venv/.kernels  ## slow unit tests, clients against real servers, and simu
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2) -m 'slow and not long' $(APART)
 
 # These tests measure time, so nothing that keeps a processor busy runs beside them.
-integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (11 minutes)
+integration: .venv/.kernels  ## real clusters under faults, the examples, Maelstrom's programs and dask (8 minutes)
 	$(PYTEST) $(PARALLEL) $(shell expr $(CORES) \* 2 + 1) -m 'not long' tests/integration
 
 long: .venv/.kernels  ## the tests that CI leaves out: more versions, containers and Patroni (15 minutes)
@@ -85,7 +85,7 @@ lint: .venv/.stamp  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-bench: .venv/.kernels  ## measure every figure that the docs give
+bench: .venv/.kernels  ## measure the figures of docs/benchmarks.md (40 minutes)
 	$(BIN)/python -m benchmarks
 
 nemeses: .venv/.kernels  ## every fault on real servers: whether it is verified, and how long it takes, as a table
