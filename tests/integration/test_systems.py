@@ -253,7 +253,7 @@ params = { target = "all" }"""
 WHOLE: Final = (
     Whole("zookeeper:3.9.6", "docker", (*NODES, "partition,kill"), limit_s=10, interval_s=4, long=True),
     Whole("zookeeper:3.9.6", "netns", (*NODES, FAULT, "--reads", "plain"), "invalid", LAGGING, limit_s=5),
-    Whole("zookeeper:3.9.6", "netns", LEASE, ok=30),
+    Whole("zookeeper:3.9.6", "netns", LEASE, ok=30, limit_s=8, interval_s=3.2),
     Whole("nats", "netns", (*NODES, "kill"), limit_s=8, interval_s=6),
     Whole("redis", "docker", (*NODES, FAULT), "invalid", ALL_KILLED, limit_s=5),
     Whole("consul", "netns", (*NODES, "partition,kill")),
