@@ -18,6 +18,7 @@ from kingslayer.effects import Effect
 from kingslayer.errors import UsageError
 from kingslayer.format_version import stamped
 from kingslayer.harness.batch.hunt import styles
+from kingslayer.harness.batch.hunt.hints import hints_of
 from kingslayer.harness.batch.hunt.mixes import mix_file
 from kingslayer.harness.batch.night.published import why_unpromised
 from kingslayer.harness.batch.outcome import Outcome
@@ -81,6 +82,7 @@ class Chooser:
         self._given = dict(hunt.values)
         first = configure(hunt.system, self._given)
         self._system = system = system_of(first)
+        self._hints = hints_of(system)
         self._session = None
         with place.checking():
             self._session = session.Session.find(first)
@@ -122,6 +124,8 @@ class Chooser:
         return replace(self.base, nemesis=() if name == NONE else (name,))
 
     def _why_never(self, name: str) -> str:
+        if name not in (self._hints.survives or (name,)):
+            return "they are not in the system's `survives`"
         reasons = [why_unpromised(replace(self.base, workload=workload), name) for workload in self.workloads]
         return reasons[0] if all(reasons) else ""
 
@@ -171,13 +175,16 @@ class Chooser:
         workload = _in_rounds(weighted, f"workloads-{first_seed}", number)
         main = _in_rounds(bag, f"faults-{first_seed}", number)
         for _ in range(DRAWS_MAX):
-            style = styles.MIX if main == NONE else styles.choose_style(random, main)
+            failover = styles.failover(random, main, self._hints.failover_s)
+            style = failover or (styles.MIX if main == NONE else styles.choose_style(random, main))
             config = self._settings(random, workload, seed, style)
             promised = [name for name in bag if name == NONE or self._may_choose(config, name)] or [NONE]
             chosen = main if main in promised else random.choice(promised)
             families = [name for name in promised if name != NONE]
             if style is styles.MIX or chosen != main:
                 config = self._with_mix(config, random, chosen, families, folder)
+            elif failover:
+                config = _with_file(config, styles.lag_file(main, config.time_limit_s, styles.FAILOVERS), folder)
             elif style is styles.STORM:
                 config = self._with_storm(config, random, main, families, folder)
             else:

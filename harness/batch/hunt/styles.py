@@ -3,6 +3,8 @@
 - A *storm*: servers crash as soon as they serve again, all during one kind of work. That saves starts of the
   harness, the faults go through the sites of that work, and a finding says which work is to blame.
 - A *lag*: one node misses so many writes that the others have dropped them from their logs.
+- A *failover*: the leader is away until another node has taken over, and then comes back. It is for systems that say
+  how long that takes: the faults of the other styles may be too short for them.
 - A *mix*: a few faults of any families.
 """
 
@@ -73,6 +75,9 @@ LAG_SHARE: Final = 0.6
 """Of the runs whose main family allows that style."""
 LAGS: Final = {"partition": 'shape = "one"', "pause": 'target = "one"'}
 """The families of lags, with their parameters."""
+FAILOVER_SHARE: Final = 0.8
+FAILOVERS: Final = {"partition": 'shape = "isolate-leader"', "pause": 'target = "leader"', "kill": 'target = "leader"'}
+"""The same for failovers."""
 WORKS: Final = ("work", "work", "work", "defragment", "defragment", "compact", "snapshot", "start")
 """Values of the parameter `during`."""
 
@@ -84,11 +89,18 @@ def choose_style(random: Random, main: str) -> Style:
     return STORM if can_storm(main) and random.random() < STORM_SHARE else MIX
 
 
-def lag_file(name: str, limit_s: float) -> str:
+def failover(random: Random, main: str, failover_s: float) -> Style | None:
+    """Return the style of a failover, if this run shall be one. A system without `failover_s` draws no number."""
+    if not (failover_s and main in FAILOVERS and random.random() < FAILOVER_SHARE):
+        return None
+    values = {"nodes": (3,), "concurrency": (6,), "rate": (30.0,), "op_timeout": (1.0,), "interval": (failover_s,)}
+    return Style(values, intervals=2)
+
+
+def lag_file(name: str, limit_s: float, params: Mapping[str, str] = LAGS) -> str:
     """Return the text of a file in the schedule language, with one fault that lasts for most of the run."""
-    return (
-        f'[[fault]]\nkind = "{name}"\nat = {0.1 * limit_s:g}\nlasts = {0.65 * limit_s:g}\nparams = {{ {LAGS[name]} }}\n'
-    )
+    times = f"at = {0.1 * limit_s:g}\nlasts = {0.65 * limit_s:g}"
+    return f'[[fault]]\nkind = "{name}"\n{times}\nparams = {{ {params[name]} }}\n'
 
 
 def can_storm(name: str) -> bool:

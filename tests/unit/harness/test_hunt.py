@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from kingslayer.config import RunConfig
-from kingslayer.errors import ClusterError, UsageError
+from kingslayer.errors import ClusterError, ContractError, UsageError
 from kingslayer.harness.batch.hunt import run, styles
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.local_workers import LocalWorkers
@@ -18,6 +18,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink.run import Shrunk
 from kingslayer.harness.cli.main import cli
+from kingslayer.harness.cluster.registry import find_system
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.verdict import Anomaly, Summary
 from tests.source import ROOT
@@ -98,6 +99,24 @@ def test_the_faults_of_a_storm_come_during_one_work(work, others):
     steps = styles.storm(plan_run(config), work, config).steps
     wanted = {(name, "work" if name in others else work) for name in config.nemesis}
     assert {(step.kind, step.params["during"]) for step in steps} == wanted
+
+
+def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
+    """A system that names the faults that it survives gets no others, unless the user asks."""
+    monkeypatch.setattr(find_system("memory"), "failover_s", 30, raising=False)
+    monkeypatch.setattr(find_system("memory"), "survives", ("pause",), raising=False)
+    steps = [step for each in chosen(Hunt("memory"), 6) for step in plan_run(each).steps]
+    assert {step.kind for step in steps} == {"pause"}
+    assert {step.params["target"] for step in steps if step.stop_s - step.start_s > 30} == {"leader"}
+    assert Chooser(Hunt("memory", faults=("kill",)), Place(1)).families == ["kill"]
+
+
+@pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
+def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
+    """It is the system's mistake, and no run begins."""
+    monkeypatch.setattr(find_system("memory"), member, value, raising=False)
+    with pytest.raises(ContractError, match=member):
+        Chooser(Hunt("memory"), Place(1))
 
 
 @pytest.mark.netns
