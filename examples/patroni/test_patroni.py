@@ -56,6 +56,8 @@ class Patroni:
     backends = ("docker", "netns")
     logs = ("server.log", "etcd.log")
     options = {"replication": ("asynchronous", "synchronous")}
+    survives = ("kill", "partition", "pause")
+    failover_s = 23  # the longest ttl and a promotion, so that one schedule tests both versions
 
     def __init__(self, version="", options=None):
         self.version = choose_version(version, sorted(VERSIONS), "Patroni")
@@ -93,7 +95,8 @@ class Patroni:
         raise ClusterError("patroni does not serve", (await nodes[0].read("server.log", tail_bytes=1000)).decode())
 
     async def _can_fail_over(self, nodes):
-        return any([await says(node, "/synchronous" if self._synchronous else "/replica") for node in nodes])
+        path = "/synchronous" if self._synchronous else "/replica"
+        return len(nodes) == 1 or any([await says(node, path) for node in nodes])
 
     def _settings(self, node):
         cluster = {
