@@ -168,7 +168,7 @@ def test_a_missing_file_is_named_with_the_way_out(tmp_path: Path) -> None:
 def test_a_wheel_comes_last_and_has_a_known_hash() -> None:
     """Others than the makers build wheels. Without a line in SHA256SUMS, one could not be installed."""
     for system in (consul, etcd, nats, redis, zookeeper):
-        for version in system.VERSIONS:
+        for version in (*system.VERSIONS, *getattr(system, "WITH_PUBLISHED_BUGS", ())):
             *others, last = system.sources(version)
             assert others
             assert not any(isinstance(source, Wheel) for source in others)
