@@ -30,6 +30,8 @@ ASK_S: Final = 0.6
 PROBES: Final = 25
 PROBE_S: Final = 0.2
 """The queue is empty when it has delivered so many probes, so far apart, and no new value. Probes are negative."""
+BURST_MAX: Final = 16
+"""While no probe comes out, each round puts in twice as many. A queue may lose many values before it works again."""
 DRAIN_S: Final = 30.0
 
 
@@ -95,12 +97,15 @@ class QueueClient(FacetClient):
 
     async def _drain(self) -> list[int]:
         """Return the values that come until none is missing, or until the queue is empty. They are not acknowledged."""
-        found, probes, idle = [], itertools.count(-1, -1), 0
+        found, probes, idle, burst = [], itertools.count(-1, -1), 0, 1
         while self._values.are_missing and idle < PROBES:
             await asyncio.sleep(PROBE_S)
             with suppress(OpError, TimeoutError):
-                await asyncio.wait_for(self._facet.enqueue(probe := next(probes)), ASK_S)
-                while (value := await self._dequeue()) is not None:
+                for probe in itertools.islice(probes, burst):
+                    await asyncio.wait_for(self._facet.enqueue(probe), ASK_S)
+                burst = min(2 * burst, BURST_MAX)
+                while self._values.are_missing and (value := await self._dequeue()) is not None:
+                    burst = 1
                     if value < 0 or (value in self._values.delivered and value not in found):
                         idle += value == probe
                         await self._facet.acknowledge()
@@ -112,24 +117,29 @@ class QueueClient(FacetClient):
 
 
 class QueueWorkload:
-    """Half of the operations enqueue. In the end all clients dequeue, and one drains the queue."""
+    """Half of the operations enqueue. In the end all clients dequeue, and one drains the queue.
+
+    Args:
+        options: backlog: with "none", only a fifth of the operations enqueue, so the queue often becomes empty.
+    """
 
     name = "queue"
     summary = "clients enqueue unique values, dequeue and acknowledge them; each must come out at least once"
     facets: Sequence[str] = ("queue",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({})
+    options: Mapping[str, Sequence[str]] = MappingProxyType({"backlog": ("some", "none")})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._values = Values()
+        self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
         """Return a client of one queue facet."""
         return QueueClient(facet, self._values)
 
     def generator(self) -> Generator:
-        """Return as many enqueues as dequeues, so that values wait in the queue when a fault comes."""
+        """Return enqueues and dequeues. If they are equally many, values wait in the queue when a fault comes."""
         values = itertools.count(1)
-        return mix(calls(lambda _: Call("enqueue", None, next(values))), calls(lambda _: DEQUEUE))
+        return mix(calls(lambda _: Call("enqueue", None, next(values))), *[calls(lambda _: DEQUEUE)] * self._dequeues)
 
     def final(self) -> Generator:
         """Return dequeues while they succeed, and then one drain."""

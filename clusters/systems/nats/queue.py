@@ -18,7 +18,6 @@ CONSUMER: Final = {
     "filter_subject": f"{SUBJECT}.*",
     "deliver_policy": "all",
     "ack_policy": "explicit",
-    "ack_wait": 1_000_000_000,
     "max_ack_pending": -1,
 }
 PULL: Final = encode({"batch": 1, "expires": 100_000_000})
@@ -26,8 +25,13 @@ NO_MESSAGE: Final = ("404", "408")
 
 
 class NatsQueue(Connection):
-    """The queue through one server. Each value has a subject of its own, since the stream keeps one of each subject."""
+    """The queue through one server. Each value has a subject of its own, since the stream keeps one of each subject.
 
+    Attributes:
+        ack_wait_ms: the consumer delivers a value again that is not acknowledged in this time.
+    """
+
+    ack_wait_ms = 1000
     _receipt = ""
 
     async def enqueue(self, value: int) -> None:
@@ -39,7 +43,7 @@ class NatsQueue(Connection):
         try:
             message = await self.request(f"$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{NAME}", PULL, own_inbox=True)
         except Definite:
-            creation = {"stream_name": STREAM, "config": CONSUMER}
+            creation = {"stream_name": STREAM, "config": CONSUMER | {"ack_wait": self.ack_wait_ms * 1_000_000}}
             await self.call(f"$JS.API.CONSUMER.DURABLE.CREATE.{STREAM}.{NAME}", creation)
             raise
         if message.reply:

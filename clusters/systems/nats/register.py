@@ -22,7 +22,12 @@ class NatsRegister(Connection):
         address: "ip:port" of the node's client port.
         reads: "leader": the stream's leader answers alone, so its answer is stale if another leader has been elected.
             "direct": any replica answers.
+
+    Attributes:
+        padding_bytes: spaces fill each stored value up to this size. JSON ignores them.
     """
+
+    padding_bytes = 0
 
     def __init__(self, address: str, *, reads: str = "leader") -> None:
         super().__init__(address)
@@ -34,7 +39,7 @@ class NatsRegister(Connection):
 
     async def write(self, key: Any, value: Any) -> None:
         """Set the value."""
-        await self.publish(subject_of("register", key), encode(value))
+        await self.publish(subject_of("register", key), encode(value).ljust(self.padding_bytes))
 
     async def cas(self, key: Any, old: Any, new: Any) -> None:
         """Set `new` where the value is `old`, by the revision of a read.
@@ -46,7 +51,7 @@ class NatsRegister(Connection):
         value, revision = await self._read(key)
         if encode(value) != encode(old):
             raise Definite("the value differs, or differed a moment ago")
-        await self.publish(subject_of("register", key), encode(new), {EXPECTED: str(revision)})
+        await self.publish(subject_of("register", key), encode(new).ljust(self.padding_bytes), {EXPECTED: str(revision)})
 
     async def _read(self, key: Any) -> tuple[Any, int]:
         """Return a key's value and revision; any error is definite, because a read has no effect."""

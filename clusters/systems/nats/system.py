@@ -15,6 +15,7 @@ from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import ClusterError, OpError, UsageError
+from kingslayer.facets import Facet
 from kingslayer.protocols import Node, NodeStatus
 
 CLIENT_PORT: Final = 4222
@@ -24,6 +25,11 @@ HTTP_PORT: Final = 8222
 BUCKET: Final = "kingslayer"
 STREAM: Final = f"KV_{BUCKET}"
 REPLICAS_MAX: Final = 5
+
+SMALL: Final = "small"
+SHORT_LIVED: Final = {"retention": "workqueue", "ack_wait_ms": 250, "padding_bytes": 32_000}
+"""The values of `settings=small`, with which the stream's files are short-lived. A work queue removes a file when all
+its messages are acknowledged. Padded values of registers fill a file's 4 MB, and then it is compacted."""
 
 HEALTHY_TIMEOUT_S: Final = 40.0
 ASK_TIMEOUT_S: Final = 0.4
@@ -76,7 +82,7 @@ class Nats(UpgradeSystem):
     versions = VERSIONS
     oldest = OLDEST
     program = PROGRAM
-    options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": SETTINGS}
+    options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": (*SETTINGS, SMALL)}
     tunable: ClassVar = {"ping_interval": ('"1s"', '"10s"', '"2m"'), "write_deadline": ('"1s"', '"10s"')}
     clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock", "log": "NatsLog", "queue": "NatsQueue"}
     port = CLIENT_PORT
@@ -88,11 +94,21 @@ class Nats(UpgradeSystem):
             del self.facets["lock"]
         if self.chosen["fsync"] == "on" and not self.is_at_least(2, 10):
             raise UsageError(f"NATS {self.version} cannot flush every write", "choose version 2.10 or later")
+        if self.chosen["settings"] == SMALL:
+            self.drawn = dict(SHORT_LIVED)
         self.actions = {"move-leader": Nats._move_leader}
         self._names: dict[str, str] = {}
 
     def _install(self) -> Installed:
         return install(self.version)
+
+    def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        client: Any = super()._facet(facet, node, options)
+        if facet == "register":
+            client.padding_bytes = self.drawn.get("padding_bytes", client.padding_bytes)
+        elif facet == "queue":
+            client.ack_wait_ms = self.drawn.get("ack_wait_ms", client.ack_wait_ms)
+        return client  # type: ignore[no-any-return]
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. All servers start at once, because they look for each other; then the bucket is made.
@@ -192,17 +208,18 @@ class Nats(UpgradeSystem):
             f"listen: {node.ip}:{CLIENT_PORT}",
             f"http: {node.ip}:{HTTP_PORT}",
             f"jetstream {{ store_dir: {node.folder}/data, max_mem: 64MB, max_file: 1GB, {sync} }}",
-            *(f"{name}: {value}" for name, value in self.drawn.items()),
+            *(f"{name}: {value}" for name, value in self.drawn.items() if name in self.tunable),
         ]
         if len(nodes) > 1:
             lines.append(f"cluster {{ name: kingslayer, listen: {node.ip}:{PEER_PORT}, routes: [{routes}] }}")
         return "\n".join([*lines, ""])
 
     async def prepare_for_clients(self, nodes: Sequence[Node]) -> None:
-        """Make the bucket, and wait until it stores a message, which proves that it has a leader."""
+        """Make the bucket, and wait until its leader stores a message. A work queue would keep that, so it is read."""
+        retention = self.drawn.get("retention", "limits")
         stream: dict[str, Any] = {
             "name": STREAM, "subjects": [f"$KV.{BUCKET}.>"], "max_msgs_per_subject": 1, "discard": "new",
-            "storage": "file", "num_replicas": min(len(nodes), REPLICAS_MAX), "retention": "limits",
+            "storage": "file", "num_replicas": min(len(nodes), REPLICAS_MAX), "retention": retention,
             "allow_direct": self.chosen["reads"] == "direct", "allow_rollup_hdrs": True, "deny_delete": True,
             "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0, "duplicate_window": 120_000_000_000,
         }  # fmt: skip
@@ -216,7 +233,10 @@ class Nats(UpgradeSystem):
                     try:
                         async with asyncio.timeout(BUCKET_TIMEOUT_S):
                             await connection.call(f"$JS.API.STREAM.CREATE.{STREAM}", stream)
-                            await connection.publish(f"$KV.{BUCKET}.boot", b"null")
+                            if retention == "limits":
+                                await connection.publish(f"$KV.{BUCKET}.boot", b"null")
+                            else:
+                                await connection.last_message(f"$KV.{BUCKET}.boot")
                         return
                     except (OpError, TimeoutError) as error:
                         last = str(error) or last

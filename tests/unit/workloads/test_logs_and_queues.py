@@ -50,6 +50,16 @@ class Hasty(Broker):
         return 1e9
 
 
+class Behind(Broker):
+    """After 20 values it loses the next 300, which are more than a drain could send one by one."""
+
+    taken = 0
+
+    def keeps(self, message):
+        self.taken += 1
+        return not 20 < self.taken <= 320
+
+
 class Client:
     """Both facets."""
 
@@ -93,6 +103,7 @@ class Client:
         ("queue", "Broker", set()),
         ("queue", "Forgetful", {"lost element"}),
         ("queue", "Hasty", {"lost element"}),
+        ("queue", "Behind", {"lost element"}),
     ],
 )
 def test_losses_are_found(workload, broker, kinds, tmp_path) -> None:
