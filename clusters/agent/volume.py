@@ -63,7 +63,8 @@ class Volume:
 
     def mount(self) -> None:
         """Mount the file system; this replays its journal."""
-        options = f"commit={COMMIT_S},errors=remount-ro"
+        # By default ext4 flushes a file that replaces another one. POSIX does not promise that, and it hides lost data.
+        options = f"commit={COMMIT_S},errors=remount-ro,noauto_da_alloc"
         call("mount", self.device.encode(), self.folder.encode(), b"ext4", NOATIME, options.encode())
         self.mounted = True
 
