@@ -40,7 +40,7 @@ WORKLOADS: Mapping[str, WorkloadFactory] = {
 }
 
 ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {"log": LogWorkload, "queue": QueueWorkload}
-"""The workloads that run only if the user names them. Suites and campaigns leave them out."""
+"""The workloads that suites and campaigns leave out, unless the user names them."""
 
 EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
 """The facets that grant something for a limited time."""

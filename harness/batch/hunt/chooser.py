@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 CROWDED: Final = {"op_timeout": (1.0, 8.0, 8.0, 8.0), "concurrency": (6, 20, 20, 60)}
 """The values where something expires: mostly, clients queue up and wait for longer than their own leases live."""
-WEIGHTS: Final = {"watch": 8, "keyspace": 2, "lock": 3}
+WEIGHTS: Final = {"watch": 8, "keyspace": 2, "lock": 3, "queue": 4}
 """Of workloads; the others have 1. Those that learn each revision notice any write that is lost or repeated."""
 NONE: Final = "none"
 DRAWS_MAX: Final = 50
@@ -91,6 +91,8 @@ class Chooser:
             self._varied = [key for key in self._varied if key != "nodes"]
         self._offered = getattr(system, "options", {}) if first.system in SYSTEMS else {}
         names = hunt.workloads or session.workloads_for_bug(system, first.options.get("bug")) or ["register"]
+        if not hunt.workloads:  # each of these has the name of its facet
+            names = [*names, *(name for name in workloads.ON_REQUEST if name in system.facets)]
         self.workloads = self._possible(names, lambda name: self._plain(first, name), is_named=bool(hunt.workloads))
         self.base = replace(self._plain(first, self.workloads[0]), version=system.version)
         if "fsync" in self._offered:

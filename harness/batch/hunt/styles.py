@@ -41,7 +41,7 @@ class Style(NamedTuple):
 
 
 OF_SYSTEMS: Final = ("settings", "entries")
-OF_WORKLOADS: Final = ("keys", "hot_keys", "old_reads", "compactions", "progress")
+OF_WORKLOADS: Final = ("keys", "hot_keys", "old_reads", "compactions", "progress", "backlog")
 MIX: Final = Style(
     {
         "nodes": (1, 1, 3, 3, 3, 3, 3, 5),

@@ -126,6 +126,7 @@ def test_only_what_is_promised_is_chosen():
     new, old, redis = (Chooser(Hunt(name, values=values), Place(1)) for name in ("nats", "nats:2.9.10", "redis:7.0.15"))
     configs = [new.choose(1, number, Path()).config for number in range(6)]
     assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
+    assert {"log", "queue"} <= {*new.workloads} - {*redis.workloads}
     assert "power" not in (*new.left_out, *old.families)
     assert {"partition", "kill", "pause"} <= {*redis.left_out} - {*redis.families}
     assert Chooser(Hunt("redis:7.0.15", faults=("kill",), values=values), Place(1)).families == ["kill"]
