@@ -102,7 +102,8 @@ class QueueClient(FacetClient):
             await asyncio.sleep(PROBE_S)
             with suppress(OpError, TimeoutError):
                 for probe in itertools.islice(probes, burst):
-                    await asyncio.wait_for(self._facet.enqueue(probe), ASK_S)
+                    with suppress(OpError):
+                        await asyncio.wait_for(self._facet.enqueue(probe), ASK_S)
                 burst = min(2 * burst, BURST_MAX)
                 while self._values.are_missing and (value := await self._dequeue()) is not None:
                     burst = 1

@@ -51,7 +51,9 @@ class NatsRegister(Connection):
         value, revision = await self._read(key)
         if encode(value) != encode(old):
             raise Definite("the value differs, or differed a moment ago")
-        await self.publish(subject_of("register", key), encode(new).ljust(self.padding_bytes), {EXPECTED: str(revision)})
+        await self.publish(
+            subject_of("register", key), encode(new).ljust(self.padding_bytes), {EXPECTED: str(revision)}
+        )
 
     async def _read(self, key: Any) -> tuple[Any, int]:
         """Return a key's value and revision; any error is definite, because a read has no effect."""
