@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final, Literal
 
@@ -87,6 +87,11 @@ class Family:
     def needs_next_version(self) -> bool:
         """Whether the system's next version must be installed before the machines start."""
         return self.needs is HasUpgrades
+
+    def given(self, params: Mapping[str, Any]) -> Family:
+        """Return the family of a fault with these checked parameters: it does not hold what their `shares` names."""
+        shared = params.get("shares")
+        return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
 
     def why_impossible(self, backend: Backend, system: System) -> str:
         """Return why this backend and system cannot have its faults; empty if they can."""

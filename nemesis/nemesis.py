@@ -137,6 +137,7 @@ class Nemesis:
         params |= {"nodes": aimed["nodes"]} if aimed else {}
         nodes = tuple(params.get("nodes", ()))
         fault = each.make(self._cluster, params)
+        each = each.given(params)
         for key, other in self._active.items():
             if common := conflict(each, nodes, other.family, other.nodes):
                 raise Definite(f"fault {key} ({other.family.name}) is active and holds {common}")

@@ -1,6 +1,9 @@
 """Membership: a node leaves the cluster while it is in use, and comes back as a new member with an empty disk.
 
 Only one node leaves at a time, and only if two others stay. So a majority of the original cluster always stays.
+
+A change may share the links with another fault. That is sound, because a node's data are deleted only after the cluster
+has confirmed its removal. The change and its verification then wait for the other fault's heal, or fail.
 """
 
 from __future__ import annotations
@@ -8,14 +11,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from random import Random
-from typing import Any
+from typing import Any, Final, Literal
 
 from kingslayer.effects import Effect
 from kingslayer.errors import FaultError
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.measure import LOGS, until, wait_states
+from kingslayer.nemesis.measure import LOGS, LOOKS_MAX, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
 from kingslayer.protocols import Cluster, HasMembership
+
+SHARED_LOOKS_MAX: Final = 1500
+"""A member that another fault has cut off has 30 s to learn of a change."""
 
 
 class MembershipParams(TargetParams, frozen=True):
@@ -27,10 +33,20 @@ class MembershipParams(TargetParams, frozen=True):
             raise ValueError("one node leaves at a time: target is one or leader, and nodes has one name")
 
 
-def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
+class ChangeParams(MembershipParams, frozen=True):
+    """Parameters of the family membership.
+
+    Attributes:
+        shares: what other faults may hold during the change. No seed plans that.
+    """
+
+    shares: tuple[Literal["links"], ...] = ()
+
+
+def choose(random: Random, nodes: Sequence[str]) -> ChangeParams:
     """Choose the node that leaves: any node, or the leader."""
     chosen = random.choice(nodes)
-    return random.choice((MembershipParams("one", (chosen,)), MembershipParams("leader", (LEADER,), chosen)))
+    return random.choice((ChangeParams("one", (chosen,)), ChangeParams("leader", (LEADER,), chosen)))
 
 
 class Membership:
@@ -39,6 +55,7 @@ class Membership:
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster
         self._hit = params.nodes
+        self._looks_max = SHARED_LOOKS_MAX if isinstance(params, ChangeParams) and params.shares else LOOKS_MAX
 
     async def inject(self) -> dict[str, Any]:
         """Remove the node from the cluster.
@@ -86,14 +103,14 @@ class Membership:
             known = said & nodes.keys()  # clients may add members that are no nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
-        await until(look, f"the members are not {', '.join(names)}", LOGS)
+        await until(look, f"the members are not {', '.join(names)}", LOGS, looks_max=self._looks_max)
         return names
 
 
 FAMILY = Family(
     name="membership",
     summary="takes a node out of the cluster and adds it again with an empty disk: one, leader",
-    params=MembershipParams,
+    params=ChangeParams,
     choose=choose,
     build=Membership,
     effects=(Effect.RESTARTS, Effect.REPLACES_NODE),

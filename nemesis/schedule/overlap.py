@@ -3,7 +3,8 @@
 A family says what it takes hold of (`Family.holds`): links, servers, clocks or clients. Two faults that hold the same
 thing would undo each other. For example, a kill ends the pause of the same server, and the heal of one partition opens
 the links that another one has cut. Such faults may still overlap on different nodes, unless one of them is
-cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap.
+cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap. A single fault may hold less
+than its family: see `Family.given`.
 
 A schedule that breaks this rule is refused. Some faults learn their nodes only at run time, from the current leader or
 from a moment. If two of those meet, the nemesis does not inject the later one, and records that.
@@ -20,6 +21,11 @@ from kingslayer.limits import ACTIVE_FAULTS_MAX, STEPS_MAX
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.targets import LEADER, MOMENT
+
+
+def family_of(step: Step) -> Family:
+    """Return the family of a step, which holds only what this step holds."""
+    return family(step.kind).given(step.params)
 
 
 def share_a_hold(one: Family, other: Family) -> bool:
@@ -49,7 +55,7 @@ def conflict_of_steps(one: Step, other: Step) -> str:
     """Return what two steps of a schedule would both hold at one time; empty if the schedule shows no conflict."""
     if one.when or other.when or one.stop_s <= other.start_s or other.stop_s <= one.start_s:
         return ""
-    return conflict(family(one.kind), _known_nodes(one.params), family(other.kind), _known_nodes(other.params))
+    return conflict(family_of(one), _known_nodes(one.params), family_of(other), _known_nodes(other.params))
 
 
 def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:

@@ -27,7 +27,7 @@ from kingslayer.config import Schedule, Step
 from kingslayer.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.schedule.overlap import check_count, share_a_hold
+from kingslayer.nemesis.schedule.overlap import check_count, family_of, share_a_hold
 
 LEAD_S_MAX: Final = 3.0
 EARLY_MAX: Final = 0.1
@@ -91,7 +91,7 @@ class _Held:
         self._starts: dict[str, list[float]] = defaultdict(list)
         self._latest_stops: dict[str, list[float]] = defaultdict(list)
         for step in sorted((step for step in fixed if not step.when), key=lambda step: step.start_s):
-            for hold in family(step.kind).holds:
+            for hold in family_of(step).holds:
                 self._starts[hold].append(step.start_s)
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 

@@ -158,3 +158,13 @@ def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) ->
     assert found.returncode == code, found.stdout + found.stderr
     assert ("double grant" in found.stdout) == bool(code)
     assert not left.exists()
+
+
+@pytest.mark.parametrize(("bug", "code"), [("none", 0), ("learner-elected", 1)])
+def test_a_partition_while_a_node_joins(bug: str, code: int, tmp_path: Path) -> None:
+    """All faults are verified, and only a coordinator that elects the new node is accused."""
+    words = f"run coordinator --backend simulated --nodes 4 --rate 20 --time-limit 30 --seed 1 --option bug={bug}"
+    options = ["--nemesis", str(ROOT / "tests/attacks/joiner-cut-off.toml"), "--store", str(tmp_path)]
+    found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
+    assert found.returncode == code, found.stdout + found.stderr
+    assert "membership (3) and partition (3), all verified" in found.stdout

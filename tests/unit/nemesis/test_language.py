@@ -159,3 +159,17 @@ def test_no_file_is_told(tmp_path: Path) -> None:
     """A file that does not exist is a usage error."""
     with pytest.raises(UsageError, match=r"storm\.toml: No such file"):
         read(tmp_path / "storm.toml", NODES, 60, 6, EVERY, Random(1))
+
+
+def test_a_change_of_members_may_share_the_links(tmp_path: Path) -> None:
+    """Then partitions come meanwhile, planned or fixed, and kills do not. Nothing else can be shared."""
+    change = '[[fault]]\nkind = "%s"\nat = 0\nlasts = 60\nparams = { target = "one", shares = [%s] }\n'
+    phase, cut = '[[phase]]\nfaults = ["partition", "kill"]', '[[fault]]\nkind = "partition"\nat = 1\nlasts = 1'
+    for others in (phase, cut):
+        steps = planned(tmp_path, change % ("membership", '"links"') + others).steps
+        assert {step.kind for step in steps} == {"membership", "partition"}
+    with pytest.raises(UsageError, match="both hold the links"):
+        planned(tmp_path, change % ("membership", "") + cut)
+    for wrong in (("membership", '"servers"'), ("damage", '"links"')):
+        with pytest.raises(UsageError, match="shares"):
+            planned(tmp_path, change % wrong)

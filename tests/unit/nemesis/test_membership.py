@@ -12,7 +12,7 @@ import pytest
 
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.config import RunConfig, Schedule, Step
-from kingslayer.errors import FaultError, UsageError
+from kingslayer.errors import Definite, FaultError, UsageError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import Nemesis, family, measure
 from kingslayer.nemesis.schedule.run_plan import check_possible
@@ -120,6 +120,27 @@ def test_a_member_that_does_not_answer_fails_the_fault() -> None:
         await cluster.nodes["n5"].signal(signal.SIGKILL)
         with pytest.raises(FaultError, match="n5 does not report its members: no connection"):
             await nemesis.invoke(Call("inject", 0, {"kind": "membership"} | N2))
+
+    on_cluster(story)
+
+
+def test_only_a_change_that_shares_the_links_comes_during_a_partition() -> None:
+    """It waits longer than other changes for a member that is late, and still keeps faults of servers away."""
+
+    async def story(cluster: Cluster, nemesis: Nemesis, system: Changing) -> None:
+        await nemesis.invoke(Call("inject", 0, {"kind": "partition", "shape": "one", "order": NAMES}))
+        with pytest.raises(Definite, match="holds the links"):
+            await nemesis.invoke(Call("inject", 1, {"kind": "membership"} | N2))
+        late, members = iter(range(2 * measure.LOOKS_MAX)), system.members
+
+        async def slowly(node: Node) -> frozenset[str]:
+            return frozenset(NAMES) if node.name == "n1" and next(late, None) is not None else await members(node)
+
+        system.members = slowly  # type: ignore[method-assign]
+        await nemesis.invoke(Call("inject", 1, {"kind": "membership", "shares": ["links"]} | N2))
+        with pytest.raises(Definite, match="holds the servers"):
+            await nemesis.invoke(Call("inject", 2, {"kind": "kill", "target": "one", "nodes": ["n3"]}))
+        assert await nemesis.heal_all() == []
 
     on_cluster(story)
 
