@@ -96,9 +96,13 @@ class Session:
         backend.enter()
         return cls(system, backend, tuple(dict.fromkeys(paths)))
 
+    def left_out(self, config: RunConfig) -> dict[str, str]:
+        """Return the families that groups leave out, each with the reason. A system's `not_in_all` adds its own."""
+        return {**getattr(self.system, "not_in_all", {}), **left_out(config, self.backend, self.system)}
+
     def fill(self, config: RunConfig) -> RunConfig:
         """Return `config` with backend, version and families filled in, so that it replays exactly this run."""
-        nemesis = tuple(expand(config.nemesis, left_out(config, self.backend, self.system)))
+        nemesis = tuple(expand(config.nemesis, self.left_out(config)))
         backend = config.backend or self.backend.name
         return msgspec.structs.replace(config, backend=backend, version=self.system.version, nemesis=nemesis)
 
@@ -117,7 +121,7 @@ class Session:
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
         """Return the schedule of a run. It tells and raises as `prepare` does."""
-        missing = left_out(config, self.backend, self.system)
+        missing = self.left_out(config)
         schedule = plan_run(config, missing)
         check_possible(schedule, config, self.backend, self.system)
         _tell_faults(config, schedule, missing, observer)

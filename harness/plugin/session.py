@@ -27,7 +27,7 @@ from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
 from kingslayer.harness.plugin.text import RunProperties, runs_of
-from kingslayer.nemesis.schedule.run_plan import left_out, plan_run
+from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.parts import UNPRIVILEGED
 from kingslayer.printable import visible
 from kingslayer.reports.words import amount
@@ -82,7 +82,7 @@ class ClusterSession:
         self._chosen = "nemesis" in values
         self._matrix = matrix
         self._shipped = False
-        missing = left_out(self.config, session.backend, session.system)
+        missing = session.left_out(self.config)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         self._families = self.config.nemesis if self._chosen else possible
         named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any

@@ -24,8 +24,8 @@ from kingslayer.clusters.systems.etcd.register import EtcdRegister
 from kingslayer.clusters.systems.nats import Nats
 from kingslayer.clusters.systems.nats.connection import Connection as NatsConnection
 from kingslayer.clusters.systems.nats.connection import subject_of
+from kingslayer.clusters.systems.nats.names import STREAM
 from kingslayer.clusters.systems.nats.register import NatsRegister
-from kingslayer.clusters.systems.nats.system import STREAM
 from kingslayer.clusters.systems.redis import Redis
 from kingslayer.clusters.systems.redis.connection import Connection as RedisConnection
 from kingslayer.clusters.systems.redis.register import RedisRegister

@@ -10,8 +10,8 @@ import pytest
 
 from kingslayer.clusters.systems.nats import Nats
 from kingslayer.clusters.systems.nats.connection import Connection
+from kingslayer.clusters.systems.nats.names import CLIENT_PORT, STREAM
 from kingslayer.clusters.systems.nats.register import NatsRegister
-from kingslayer.clusters.systems.nats.system import CLIENT_PORT, STREAM
 from kingslayer.errors import Definite
 from tests.contract.local_node import LocalNode, opened
 

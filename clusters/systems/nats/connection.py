@@ -16,8 +16,8 @@ import nats.errors
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 
+from kingslayer.clusters.systems.nats.names import BUCKET, STREAM
 from kingslayer.clusters.systems.nats.outcomes import NOT_FOUND, is_definite
-from kingslayer.clusters.systems.nats.system import BUCKET, STREAM
 from kingslayer.errors import Definite, Indefinite
 
 OPEN_TIMEOUT_S: Final = 0.5
@@ -135,7 +135,8 @@ class Connection:
             except OSError as error:
                 raise Definite(str(error)) from None
         client, lost = self._client, self._lost
-        asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, dict(headers or {})))
+        sent = dict(headers) if headers else None  # the system account refuses an empty block of headers
+        asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, sent))
         ending = asyncio.ensure_future(lost.wait())
         try:
             await asyncio.wait((asking, ending), return_when=asyncio.FIRST_COMPLETED)

@@ -7,8 +7,8 @@ import secrets
 from typing import Final
 
 from kingslayer.clusters.systems.nats.connection import Answered, Connection, encode, subject_of
+from kingslayer.clusters.systems.nats.names import STREAM
 from kingslayer.clusters.systems.nats.outcomes import NOT_FOUND
-from kingslayer.clusters.systems.nats.system import STREAM
 
 POLL_MAX: Final = 20
 

@@ -8,7 +8,7 @@ from typing import Final
 import nats.errors
 
 from kingslayer.clusters.systems.nats.connection import Connection, encode, subject_of
-from kingslayer.clusters.systems.nats.system import STREAM
+from kingslayer.clusters.systems.nats.names import STREAM
 from kingslayer.errors import Definite, Indefinite
 
 NAME: Final = "queue"

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from kingslayer.clusters.systems.nats.connection import EXPECTED, Connection, encode, subject_of
-from kingslayer.clusters.systems.nats.system import STREAM
+from kingslayer.clusters.systems.nats.names import STREAM
 from kingslayer.errors import Definite, OpError
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
@@ -11,6 +10,16 @@ import msgspec
 
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.nats.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.nats.members import ACCOUNTS, MemberChanges
+from kingslayer.clusters.systems.nats.names import (
+    BUCKET,
+    CLIENT_PORT,
+    HTTP_PORT,
+    PEER_PORT,
+    REPLICAS_MAX,
+    STREAM,
+    peer_id,
+)
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
@@ -18,16 +27,8 @@ from kingslayer.errors import ClusterError, OpError, UsageError
 from kingslayer.facets import Facet
 from kingslayer.protocols import Node, NodeStatus
 
-CLIENT_PORT: Final = 4222
-PEER_PORT: Final = 6222
-HTTP_PORT: Final = 8222
-
-BUCKET: Final = "kingslayer"
-STREAM: Final = f"KV_{BUCKET}"
-REPLICAS_MAX: Final = 5
-
 SMALL: Final = "small"
-SHORT_LIVED: Final = {"retention": "workqueue", "ack_wait_ms": 250, "padding_bytes": 32_000}
+SHORT_LIVED: Final = {"retention": "workqueue", "ack_wait_ms": 250, "padding_bytes": 64_000}
 """The values of `settings=small`, with which the stream's files are short-lived. A work queue removes a file when all
 its messages are acknowledged. Padded values of registers fill a file's 4 MB, and then it is compacted."""
 
@@ -41,7 +42,6 @@ FORMATION_TIMEOUT_S: Final = 30.0
 """A cluster usually forms in one or two seconds; in four to nine if it loses its first leader."""
 
 _ROLES: Final = {"LEADER": "leader", "FOLLOWER": "follower", "CANDIDATE": "candidate"}
-_DIGITS: Final = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 
 class _Group(msgspec.Struct):
@@ -70,7 +70,7 @@ class _JetStream(msgspec.Struct):
     accounts: list[_Account] = msgspec.field(name="account_details", default_factory=list)
 
 
-class Nats(UpgradeSystem):
+class Nats(MemberChanges, UpgradeSystem):
     """NATS with JetStream, which flushes its files every two minutes. With `fsync=on` it flushes every write.
 
     The option `reads` decides whether the bucket allows direct gets. Locks need version 2.11 or later.
@@ -85,6 +85,12 @@ class Nats(UpgradeSystem):
     options: ClassVar = {"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": (*SETTINGS, SMALL)}
     tunable: ClassVar = {"ping_interval": ('"1s"', '"10s"', '"2m"'), "write_deadline": ('"1s"', '"10s"')}
     clients: ClassVar = {"register": "NatsRegister", "lock": "NatsLock", "log": "NatsLog", "queue": "NatsQueue"}
+    files: ClassVar = {
+        "log": ("data/jetstream/$SYS/_js_/S-*/msgs/*.blk",),
+        "database": (f"data/jetstream/$G/streams/{STREAM}/msgs/*.blk",),
+        "snapshot": ("data/jetstream/$SYS/_js_/_meta_/snapshots/snap.*",),
+    }
+    not_in_all: ClassVar = {"membership": "a change takes NATS up to two elections; ask for it by name"}
     port = CLIENT_PORT
     extra = "nats"
 
@@ -97,7 +103,6 @@ class Nats(UpgradeSystem):
         if self.chosen["settings"] == SMALL:
             self.drawn = dict(SHORT_LIVED)
         self.actions = {"move-leader": Nats._move_leader}
-        self._names: dict[str, str] = {}
 
     def _install(self) -> Installed:
         return install(self.version)
@@ -125,8 +130,8 @@ class Nats(UpgradeSystem):
         No client has used such a cluster yet, so it is wiped and formed again. If a server ends, that is an error at
         once. The last try has no timeout of its own, and reports what it waits for.
         """
-        self.commands = {node.name: [*self.installed.command, "-c", f"{node.folder}/nats.conf"] for node in nodes}
-        self._names = {_peer_id(node.name): node.name for node in nodes}
+        self.nodes, self.servers = nodes, {node.name: [node.name] for node in nodes}
+        self.commands = {node.name: self.command(node) for node in nodes}
         for _ in range(FORMATIONS_MAX - 1):
             try:
                 async with asyncio.timeout(FORMATION_TIMEOUT_S):
@@ -157,12 +162,13 @@ class Nats(UpgradeSystem):
 
         The server reads them under one lock, but the status is not marked as atomic. Servers up to 2.10 change their
         term before their role when they step down, and their candidates may return to an older term. We are not certain
-        about later versions. Servers before 2.10.20 tell only the leader, and no term.
+        about later versions. Servers before 2.10.20 tell only the leader, and no term. So does a single server,
+        which has no raft.
 
         Raises:
             OSError: the node does not answer in time, or has no replica of the stream yet.
         """
-        if not self.is_at_least(2, 10, 20):
+        if len(self.servers) == 1 or not self.is_at_least(2, 10, 20):
             return await self._status_without_term(node)
         reply = await get(node.ip, HTTP_PORT, "/raftz?acc=$G", timeout_s=ASK_TIMEOUT_S)
         accounts = msgspec.json.decode(reply, type=dict[str, dict[str, _Group]])
@@ -171,7 +177,7 @@ class Nats(UpgradeSystem):
             raise OSError(f"{node.name}: it has {len(groups)} streams, not one")
         group = groups[0]
         role = _ROLES.get(group.state, "candidate")
-        return NodeStatus(role, group.term, self._names.get(group.leader), group.applied)
+        return NodeStatus(role, group.term, self.node_of(group.leader), group.applied)
 
     async def _status_without_term(self, node: Node) -> NodeStatus:
         reply = await get(node.ip, HTTP_PORT, "/jsz?streams=true&raft=true", timeout_s=ASK_TIMEOUT_S)
@@ -179,8 +185,9 @@ class Nats(UpgradeSystem):
         streams = [stream for account in details.accounts for stream in account.streams if stream.name == STREAM]
         if not streams:
             raise OSError(f"{node.name}: it has no replica of the stream yet")
-        leader = streams[0].cluster.leader if streams[0].cluster else node.name
-        return NodeStatus("leader" if leader == node.name else "follower", None, leader or None)
+        cluster = streams[0].cluster if len(self.servers) > 1 else None
+        leader = self.node_of(peer_id(cluster.leader)) if cluster else node.name
+        return NodeStatus("leader" if leader == node.name else "follower", None, leader)
 
     async def running_version(self, node: Node) -> str:
         """See HasUpgrades."""
@@ -204,7 +211,6 @@ class Nats(UpgradeSystem):
         routes = ", ".join(f"nats-route://{peer.ip}:{PEER_PORT}" for peer in nodes)
         sync = "sync_interval: always" if self.chosen["fsync"] == "on" else ""
         lines = [
-            f"server_name: {node.name}",
             f"listen: {node.ip}:{CLIENT_PORT}",
             f"http: {node.ip}:{HTTP_PORT}",
             f"jetstream {{ store_dir: {node.folder}/data, max_mem: 64MB, max_file: 1GB, {sync} }}",
@@ -212,6 +218,7 @@ class Nats(UpgradeSystem):
         ]
         if len(nodes) > 1:
             lines.append(f"cluster {{ name: kingslayer, listen: {node.ip}:{PEER_PORT}, routes: [{routes}] }}")
+            lines.append(ACCOUNTS)
         return "\n".join([*lines, ""])
 
     async def prepare_for_clients(self, nodes: Sequence[Node]) -> None:
@@ -246,8 +253,3 @@ class Nats(UpgradeSystem):
             raise ClusterError(what, "see the servers' logs") from None
         finally:
             await connection.close()
-
-
-def _peer_id(name: str) -> str:
-    """Return the id that NATS derives from a server's name for its raft."""
-    return "".join(_DIGITS[byte % len(_DIGITS)] for byte in hashlib.sha256(name.encode()).digest()[:8])

@@ -14,6 +14,7 @@ import pytest
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.nats import Nats, system
 from kingslayer.clusters.systems.nats.connection import Answered
+from kingslayer.clusters.systems.nats.names import peer_id
 from kingslayer.clusters.systems.nats.outcomes import DEFINITE, is_definite
 from kingslayer.errors import ClusterError, UsageError
 from kingslayer.protocols import NodeStatus, System
@@ -27,13 +28,13 @@ class Node(NamedTuple):
     ip: str = "127.0.0.1"
 
 
-def status(monkeypatch: pytest.MonkeyPatch, version: str, reply: object) -> NodeStatus:
+def status(monkeypatch: pytest.MonkeyPatch, version: str, reply: object, *, is_alone: bool = False) -> NodeStatus:
     async def get(*_: object, **__: object) -> bytes:
         return json.dumps(reply).encode()
 
     monkeypatch.setattr(system, "get", get)
     nats = Nats(version)
-    nats._names = {system._peer_id(name): name for name in ("n1", "n2")}
+    nats.servers = {"n1": ["n1"]} | ({} if is_alone else {"n2": ["n2", "n2-1"]})
     return asyncio.run(nats.status(Node()))  # type: ignore[arg-type]
 
 
@@ -56,8 +57,8 @@ def test_nats_py_is_loaded_only_by_who_talks_to_nats() -> None:
 
 def test_the_streams_raft_tells_all_at_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
     """The status is that of the stream's raft group, not of the cluster's."""
-    stream = {"state": "FOLLOWER", "term": 4, "leader": system._peer_id("n2"), "applied": 9, "committed": 9}
-    meta = {"state": "LEADER", "term": 7, "leader": system._peer_id("n1"), "applied": 1}
+    stream = {"state": "FOLLOWER", "term": 4, "leader": peer_id("n2-1"), "applied": 9, "committed": 9}
+    meta = {"state": "LEADER", "term": 7, "leader": peer_id("n1"), "applied": 1}
     reply = {"$G": {"S-R3F-x": stream}, "$SYS": {"_meta_": meta}}
     assert status(monkeypatch, "2.15.1", reply) == NodeStatus("follower", 4, "n2", 9)
     with pytest.raises(OSError, match="0 streams"):
@@ -70,6 +71,12 @@ def test_an_older_version_tells_the_leader_and_no_term(monkeypatch: pytest.Monke
     assert status(monkeypatch, "2.9.10", reply) == NodeStatus("leader", None, "n1")
     reply["account_details"][0]["stream_detail"][0]["cluster"] = {}
     assert status(monkeypatch, "2.9.10", reply) == NodeStatus("follower", None, None)
+
+
+def test_a_single_server_is_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has no raft. Without a status, faults that wait until the cluster has settled would never come."""
+    reply = {"account_details": [{"stream_detail": [{"name": "KV_kingslayer", "cluster": {}}]}]}
+    assert status(monkeypatch, "2.15.1", reply, is_alone=True) == NodeStatus("leader", None, "n1")
 
 
 class Founding:
