@@ -1,7 +1,8 @@
-"""The files of a dead server, and how they are damaged: a bit flips, the end is missing, or an old copy is put back."""
+"""The files of a dead server, and how they are damaged: a bit, a chunk, the end, or the whole of them."""
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import hashlib
 import os
@@ -12,6 +13,9 @@ from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rights import as_server
 from kingslayer.clusters.agent.volume import flush_names
+
+CHUNK_BYTES = 512
+"""A sector: the least that a disk misplaces or loses."""
 
 
 class Files(Part):
@@ -46,8 +50,9 @@ class Folder:
         """See kingslayer.parts.Files."""
         self.copies = {}
         for path in self.matching(patterns):
-            data = content(path)
-            self.copies[path] = data.rstrip(b"\0"), len(data)
+            with contextlib.suppress(FileNotFoundError):  # the server runs, and has removed it
+                data = content(path)
+                self.copies[path] = data.rstrip(b"\0"), len(data)
 
     def damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
         """See kingslayer.parts.Files."""
@@ -56,7 +61,12 @@ class Folder:
             raise Refused(f"there is no file {' or '.join(patterns)}")
         path = max(paths, key=os.path.getmtime)
         before = content(path)
-        at = self.put_copies_back(paths) if how == "old" else damage(path, before, how, share)
+        if how == "old":
+            at = self.put_copies_back(paths)
+        elif how in ("flip", "truncate"):
+            at = damage(path, before, how, share)
+        else:
+            at = replace_chunk(path, before, self.wrong_content(how, path, before), share)
         after = content(path) if os.path.exists(path) else b""
         if after == before:
             raise Refused(f"the content of {os.path.basename(path)} did not change")
@@ -66,6 +76,17 @@ class Folder:
             "bytes": [len(before), len(after)],
             "sha256": [hashlib.sha256(data).hexdigest() for data in (before, after)],
         }
+
+    def wrong_content(self, how: str, path: str, data: bytes) -> bytes:
+        """Return what a file would hold if each of its chunks were misplaced, zero, or stale."""
+        if how == "misplace":  # each chunk gets its predecessor, and the first one its successor
+            return data[CHUNK_BYTES : 2 * CHUNK_BYTES].ljust(CHUNK_BYTES, b"\0") + data
+        if how == "zero":
+            return b""
+        copies, self.copies = self.copies, {}
+        if not copies:
+            raise Refused("there are no old copies")
+        return copies.get(path, (b"", 0))[0]
 
     def put_copies_back(self, paths: list[str]) -> int:
         """Replace files by their old copies; return the position of the change, which is the start."""
@@ -98,6 +119,25 @@ def damage(path: str, before: bytes, how: str, share: float) -> int:
     at = min(int(used * share), used - 1)
     flipped = before[:at] + bytes([before[at] ^ 1 << at % 8]) + before[at + 1 :]
     write(path, flipped if how == "flip" else before[:at])
+    return at
+
+
+def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:
+    """Give one chunk of a file the wrong content; return where. The size of the file stays.
+
+    Args:
+        path: of the file.
+        before: its content.
+        wrong: the wrong content of all chunks. Zeros follow its end.
+        share: which chunk, as a share of those that are written and would change.
+    """
+    wrong = wrong[: len(before)].ljust(len(before), b"\0")
+    starts = range(0, len(before.rstrip(b"\0")), CHUNK_BYTES)
+    changing = [at for at in starts if before[at : at + CHUNK_BYTES] != wrong[at : at + CHUNK_BYTES]]
+    if not changing:
+        raise Refused(f"no chunk of {os.path.basename(path)} would change")
+    at = changing[min(int(len(changing) * share), len(changing) - 1)]
+    write(path, before[:at] + wrong[at : at + CHUNK_BYTES] + before[at + CHUNK_BYTES :])
     return at
 
 

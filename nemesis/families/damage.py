@@ -27,8 +27,10 @@ from kingslayer.nemesis.measure import require_running, signal_servers, states, 
 from kingslayer.parts import Damaged
 from kingslayer.protocols import CanBeDamaged, Cluster
 
-How = Literal["flip", "truncate", "old"]
+How = Literal["flip", "truncate", "old", "misplace", "zero", "stale"]
 HOWS: Final[tuple[How, ...]] = ("flip", "truncate", "old")
+"""Those that a seed plans. More would change the plans of all seeds, so only files name the others."""
+NEED_COPIES: Final = ("old", "stale")
 FILES: Final = ("log", "database")
 AGE_S_MAX: Final = 10.0
 
@@ -38,9 +40,11 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
 
     Attributes:
         how: "flip" flips one bit, "truncate" removes the end, and "old" puts back copies that are `age_s` old.
+            The others hit one chunk: "misplace" copies another chunk over it, "zero" clears it, and "stale" makes it
+            as it was `age_s` ago.
         files: the kind of files, such as log or database; see HasFiles.
         share: the position of the damage, as a share of what is written in the newest file, 0 to 1. Not for "old".
-        age_s: the age of the copies, up to 10. For "old" only.
+        age_s: the age of the copies, up to 10. For "old" and "stale" only.
     """
 
     how: How
@@ -50,8 +54,8 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not 0 <= self.share <= 1 or (self.how == "old") != (0 < self.age_s <= AGE_S_MAX):
-            raise ValueError(f"share is 0 to 1; old has age_s, up to {AGE_S_MAX:g}, and nothing else has")
+        if not 0 <= self.share <= 1 or (self.how in NEED_COPIES) != (0 < self.age_s <= AGE_S_MAX):
+            raise ValueError(f"share is 0 to 1; old and stale have age_s, up to {AGE_S_MAX:g}, and no other has")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
@@ -86,7 +90,7 @@ class Damage:
             known = ", ".join(self._cluster.files) or "none"
             raise FaultError(f"this system has no files {params.files!r} to damage", f"its files: {known}")
         await require_running(nodes, params.nodes)
-        if params.how == "old":
+        if params.how in NEED_COPIES:
             await asyncio.gather(*(nodes[name].files.copy(patterns) for name in params.nodes))
             await asyncio.sleep(params.age_s)
         self._hit = params.nodes

@@ -304,6 +304,7 @@ class Files(Protocol):
 
         Args:
             how: "flip" one bit of the newest file, "truncate" it, or put the "old" copies of all files back.
+                Or "misplace" a chunk of the newest file, "zero" one, or put a "stale" one back from the copies.
             patterns: the files, as globs in the node's folder.
             share: the position of the damage, as a share of what is written in the file.
 

@@ -50,6 +50,23 @@ def test_the_server_confirms_each_action(tmp_path: Path, words: str, actions: li
 
 @LONG
 @pytest.mark.parametrize(
+    ("kind", "params"),
+    [("membership", {}), ("damage", {"how": "stale", "files": "log", "share": 0.5, "age_s": 0.5})],
+)
+def test_a_node_of_nats_is_replaced_twice(tmp_path: Path, kind: str, params: dict[str, Any]) -> None:
+    """It returns under a new name each time, and no confirmed message is lost."""
+    steps = [
+        {"kind": kind, "start_s": at, "stop_s": at + 2, "params": {"target": "one", "nodes": ["n2"], **params}}
+        for at in (1, 16)
+    ]
+    words = "nats --nodes 3 --backend netns --workload log --rate 30 --concurrency 3 --seed 1 --option fsync=on"
+    _, said = judged(tmp_path, *words.split(), *scheduled(tmp_path, *steps), limit_s=22, shows=verified(2))
+    assert (said["verdict"], said["faults"]) == ("valid", [{"kind": kind, "verified": True}] * 2)
+    assert "n2-2" in RunFolder(tmp_path / said["store"]).logs()["n2"]["server.log"]
+
+
+@LONG
+@pytest.mark.parametrize(
     ("system", "new", "last"),
     [
         ("etcd:3.4.23", "3.5.1", "3.5.1"),

@@ -10,13 +10,17 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.nats import Nats, system
 from kingslayer.clusters.systems.nats.connection import Answered
 from kingslayer.clusters.systems.nats.names import peer_id
 from kingslayer.clusters.systems.nats.outcomes import DEFINITE, is_definite
+from kingslayer.config import RunConfig
 from kingslayer.errors import ClusterError, UsageError
+from kingslayer.harness.cluster.session import Session
+from kingslayer.harness.run.observer import Quiet
 from kingslayer.protocols import NodeStatus, System
 from tests.virtual_time import run
 
@@ -154,6 +158,26 @@ def test_a_server_that_ends_in_a_founding_is_an_error_at_once(monkeypatch: pytes
     *did, error = boot(monkeypatch, 0, state="dead")
     assert did == ["configure", "start"]
     assert "its server ended" in error
+
+
+def test_small_settings_reach_the_clients() -> None:
+    """Values are padded and the queue delivers again sooner, but only with that option."""
+    for settings, expected in (("small", (64_000, 250)), ("random", (0, 1000))):
+        facets = Nats("", {"settings": settings}).facets
+        register, queue = (facets[name](Node(), {}) for name in ("register", "queue"))
+        assert (register.padding_bytes, queue.ack_wait_ms) == expected
+
+
+@pytest.mark.netns
+def test_membership_comes_only_by_name() -> None:
+    """The group `all` plans the same faults as in releases whose NATS could not change its members."""
+    every = RunConfig(system="nats", backend="netns", nemesis=("all",))
+    session = Session.find(every)
+    assert "membership" not in session.fill(every).nemesis
+    named = session.plan(replace(every, nemesis=("membership",)), Quiet())
+    assert {step.kind for step in named.steps} == {
+        "membership"
+    }
 
 
 def test_only_refusals_are_definite() -> None:
