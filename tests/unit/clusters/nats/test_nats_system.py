@@ -175,9 +175,7 @@ def test_membership_comes_only_by_name() -> None:
     session = Session.find(every)
     assert "membership" not in session.fill(every).nemesis
     named = session.plan(replace(every, nemesis=("membership",)), Quiet())
-    assert {step.kind for step in named.steps} == {
-        "membership"
-    }
+    assert {step.kind for step in named.steps} == {"membership"}
 
 
 def test_only_refusals_are_definite() -> None:
