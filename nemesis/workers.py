@@ -1,4 +1,4 @@
-"""The families that hit a library's workers: pause-worker, kill-worker and cancel. Clusters do not have them.
+"""The families that hit workers: pause-worker, kill-worker, stop-worker and cancel. Clusters do not have them.
 
 A signal at a random time would nearly always come between two calls, where little can go wrong. So these faults set a
 trap at a planned point inside a call, and hit the first worker that gets there. A call that is refused sends fewer
@@ -17,7 +17,7 @@ import msgspec
 
 from kingslayer.errors import Definite
 from kingslayer.nemesis.family import WORKERS, Family
-from kingslayer.nemesis.measure import until
+from kingslayer.nemesis.measure import PAUSE_S, until
 from kingslayer.nemesis.targets import Params
 from kingslayer.protocols import Cluster
 
@@ -29,6 +29,9 @@ END: Final = "the end of the call"
 
 LOOKS_MAX: Final = 500
 REACH_MIN_S: Final = 0.25
+STOP_WORKER: Final = "stop-worker"
+GRACE_S: Final = 30.0
+"""How long a worker may take to end after SIGTERM, beyond the time for its job. Kubernetes allows as much."""
 
 
 class Point(Params, frozen=True):
@@ -175,14 +178,16 @@ class _Signal(_Trap):
             await self._crew.restart(name)
         return await self._wait({"running", "dead"}, "still paused after the heal")  # a worker may end at any time
 
-    async def _wait(self, wanted: set[str], what: str) -> dict[str, Any]:
+    async def _wait(
+        self, wanted: set[str], what: str, hint: str = "did something else send it a signal?", looks: int = LOOKS_MAX
+    ) -> dict[str, Any]:
         found: dict[str, str] = {}
 
         async def look() -> list[str]:
             found.update((name, self._crew.workers[name].state()) for name in self._hit.get("nodes", ()))
             return [f"{name} is {state}" for name, state in found.items() if state not in wanted]
 
-        await until(look, what, "did something else send it a signal?", looks_max=LOOKS_MAX)
+        await until(look, what, hint, looks_max=looks)
         return {"states": found}
 
 
@@ -190,6 +195,20 @@ class Kill(_Signal):
     """A worker that is dead until the heal. Then a new one takes its place."""
 
     number, state = signal.SIGKILL, "dead"
+
+
+class Stop(_Signal):
+    """A worker that is asked to end, as in a deployment. A new one takes its place at the heal.
+
+    One that does not end is left running. If we killed it, the queue would be blamed for the job that it loses.
+    """
+
+    number = signal.SIGTERM
+
+    async def verify(self) -> dict[str, Any]:
+        grace_s = GRACE_S + self._crew.reach_s
+        hint = "let it end on SIGTERM; a script that starts it must use `exec`"
+        return await self._wait({"dead"}, f"no end {grace_s:.0f} s after SIGTERM", hint, int(grace_s / PAUSE_S))
 
 
 class Pause(_Signal):
@@ -231,7 +250,7 @@ class Cancel(_Trap):
         return {}
 
 
-def _family(name: str, summary: str, build: type[Kill | Pause | Cancel]) -> Family:
+def _family(name: str, summary: str, build: type[Kill | Stop | Pause | Cancel]) -> Family:
     """Return a family that overlaps with no other: a worker that does not run cannot show that a link is faulty."""
     return Family(
         name=name,
@@ -251,6 +270,7 @@ WORKER_FAMILIES: Final = {
     for each in (
         _family("pause-worker", "stops a worker with SIGSTOP, mostly inside a call, and lets it go on", Pause),
         _family("kill-worker", "kills a worker with SIGKILL, mostly inside a call, and starts a new one", Kill),
+        _family(STOP_WORKER, "asks a worker to end with SIGTERM, waits for that, and starts a new one", Stop),
         _family("cancel", "cancels an async call while it waits", Cancel),
     )
 }

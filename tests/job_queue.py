@@ -9,10 +9,12 @@ its own. Modes:
     leases       at least once and never at the same time: a job stays until it is done, and its child holds a file lock
     unguarded    the same without that lock, so a job that outlasts its lease runs twice at once
     forgets      at most once: the server forgets a job before it hands it out. So it loses jobs, and leases repeat them
+    drains       the same, but after SIGTERM a worker finishes its job, so that a graceful stop loses none
 """
 
 import fcntl
 import os
+import signal
 import socket
 import socketserver
 import sys
@@ -57,7 +59,7 @@ def serve(port, folder, mode):
 
     def take():
         job = next((job for job, time_s in due.items() if time_s <= time.monotonic()), "")
-        if job and mode == "forgets":
+        if job and mode in ("forgets", "drains"):
             change("done", job)
         elif job:
             due[job] = time.monotonic() + LEASE_S
@@ -80,7 +82,10 @@ def serve(port, folder, mode):
 
 def work(address, folder, mode):
     """Take jobs and run them, for ever."""
-    while True:
+    stops = []
+    if mode == "drains":
+        signal.signal(signal.SIGTERM, lambda *_: stops.append(True))
+    while not stops:
         with suppress(OSError):
             if job := ask(address, "take"):
                 if succeeds(job, folder, mode):
@@ -96,6 +101,7 @@ def succeeds(job, folder, mode):
     code = 1
     try:
         os.setpgrp()
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         if mode == "leases":
             fcntl.flock(os.open(folder / job, os.O_CREAT | os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)
         run_job(job)

@@ -31,7 +31,7 @@ class JobQueue:
             worker's address of the server replaces `{address}`, and is in $KINGSLAYER_SERVER.
         count: number of workers.
         server: the queue's server: its address, or a Server that can also be paused and killed.
-        faults: their names, in a list or with commas; or "all", for those that are possible.
+        faults: their names, in a list or with commas; or "all", for those that are possible but stop-worker.
         interval: seconds from one fault to the next. A fault lasts for more than half of that.
         time_limit: seconds for which jobs are submitted: by default 5, and with faults 20, and then until each
             fault has had its turns.

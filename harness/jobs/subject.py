@@ -40,6 +40,7 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
 from kingslayer.job import WORKER
+from kingslayer.nemesis.workers import STOP_WORKER
 from kingslayer.op import CLIENT, ENDED, JOBS, Call
 from kingslayer.reports.words import cut
 
@@ -111,7 +112,8 @@ class Queue(Subject):
 
     def _plan(self, seats: Sequence[str], lasts_s: float) -> None:
         known = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
-        families = chosen(self.config.nemesis, known | {"cancel": "the queue calls its jobs, and not kingslayer"})
+        known |= {STOP_WORKER: "", "cancel": "the queue calls its jobs, and not kingslayer"}
+        families = chosen(self.config.nemesis, known)
         self.config = replace(self.config, nemesis=tuple(families))
         self.schedule = plan_faults(self.config, families, seats, lasts_s, turns_of(families if self.may_go_on else ()))
         self.config = replace(self.config, time_limit_s=limit_with(self.config, self.schedule))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -52,10 +53,18 @@ class WorkerProcess:
             await self._healthy.wait()
 
     def signal(self, number: int) -> None:
-        """Send a signal to all its processes. It is not started again until `heal`."""
+        """Send a signal to all its processes. It is not started again until `heal`.
+
+        Only the main process gets SIGTERM, as in a container: it decides how its children end.
+        """
         self._healthy.clear()
-        self._is_killed |= number == signal.SIGKILL
-        signal_below(self._keeper.pid, number)
+        self._is_killed |= number in (signal.SIGKILL, signal.SIGTERM)
+        if number != signal.SIGTERM:
+            signal_below(self._keeper.pid, number)
+            return
+        for pid in (pid for pid, parent in parents().items() if parent == self._keeper.pid):
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
 
     def state(self) -> str:
         """Return running, paused or dead."""
@@ -63,7 +72,8 @@ class WorkerProcess:
         return judge(states) if states else "dead"
 
     async def heal(self) -> None:
-        """End its fault. If it was killed, wait until it has been started again."""
+        """End its fault. If that has ended it, wait until it has been started again."""
+        self._is_killed = self._is_killed and self.state() == "dead"  # it may outlive SIGTERM
         self._healthy.set()
         while self._is_killed:
             await asyncio.sleep(POLL_S)

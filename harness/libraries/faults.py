@@ -19,18 +19,21 @@ from kingslayer.nemesis.schedule import file, run_plan
 from kingslayer.nemesis.schedule.language import ALL
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.targets import LEADER
-from kingslayer.nemesis.workers import WORKER_FAMILIES
+from kingslayer.nemesis.workers import STOP_WORKER, WORKER_FAMILIES
 from kingslayer.op import HEAL, Call
 from kingslayer.protocols import Cluster
 
 GROUPS: Final[Mapping[str, Sequence[str]]] = {
     "pause": ("pause-worker", "pause-server"),
     "kill": ("kill-worker", "kill-server"),
-    "workers": tuple(WORKER_FAMILIES),
+    "workers": ("pause-worker", "kill-worker", "cancel"),
     "server": tuple(SERVER_FAMILIES),
     run_plan.CONNECTIONS: tuple(run_plan.GROUPS[run_plan.CONNECTIONS]),
 }
-"""Names in `faults` that stand for those of several families that the run can have."""
+"""Names in `faults` that stand for those of several families that the run can have.
+
+Neither these nor `all` have stop-worker, so that the seed of a stored run still plans the same faults.
+"""
 
 FIRST_POINTS: Final = (("take", 2), ("take", 3), ("give", 2))
 """Where the first faults of a family hit a worker, since a run has few faults. Pauses take them in a random order."""
@@ -46,6 +49,7 @@ def worker_faults(in_processes: bool, is_async: bool) -> dict[str, str]:
     """Return the families that hit workers, each with the reason why a run cannot have it, or with ""."""
     return {
         **dict.fromkeys(("pause-worker", "kill-worker"), "" if in_processes else "it needs processes=True"),
+        STOP_WORKER: "it is for the workers of a JobQueue",
         "cancel": "" if is_async else "it needs async methods that take and give something",
     }
 
@@ -62,7 +66,7 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
     """
     found: list[str] = []
     for name in names:
-        members = [*known] if name == ALL else GROUPS.get(name, [name])
+        members = [each for each in known if each != STOP_WORKER] if name == ALL else GROUPS.get(name, [name])
         if not known.keys() >= {*members}:
             raise UsageError(f"there is no fault {name!r}: choose from {', '.join({ALL: '', **GROUPS, **known})}")
         if all(known[each] for each in members):

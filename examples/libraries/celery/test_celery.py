@@ -28,6 +28,13 @@ def test_jobs_outlive_a_pause(redis_address):
     queue(server=redis_address, faults="pause-worker").check("at least once")
 
 
+@pytest.mark.finds("lost job", pinned="kombu==5.3.1")
+def test_jobs_outlive_sigterm(redis_address):
+    """No task is lost in a warm shutdown. 5.3.1 does not read the answer to its last BRPOP: its pull request 1733."""
+    worker = f"{WORKER} --prefetch-multiplier 4"  # Celery's default
+    queue(worker=worker, server=redis_address, faults="stop-worker").check("at least once")
+
+
 @pytest.mark.skipif(IS_OLD, reason="it looks for overdue tasks only every 100 s")
 @pytest.mark.finds("job ran twice at once")
 def test_a_job_outlasts_the_visibility_timeout(redis_address):

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer import ContractError, JobQueue, Server, UsageError, run_job, run_job_async
+from kingslayer import ContractError, Inconclusive, JobQueue, Server, UsageError, run_job, run_job_async
 from kingslayer.harness.check import check
 from kingslayer.harness.jobs import subject
+from kingslayer.harness.libraries.faults import chosen, worker_faults
+from kingslayer.nemesis import workers
 from tests import job_queue
 from tests.repeats import finds
 from tests.source import ROOT
@@ -62,6 +64,31 @@ def test_a_queue_that_forgets_loses_jobs_and_repeats_none() -> None:
         lambda _: queue("forgets", faults="kill-worker", interval=1, patience=2).check("at least once", "at most once"),
     )
     assert "twice" not in said
+
+
+@pytest.mark.long
+def test_a_graceful_stop_lets_jobs_end() -> None:
+    """Only the main process gets SIGTERM, and it has time. This queue would lose a job that is cut short."""
+    summary = queue("drains", faults="stop-worker", interval=1, patience=2).check("at least once", "at most once")
+    assert [each.kind for each in summary.faults if each.verified][:3] == ["stop-worker"] * 3
+
+
+@pytest.mark.long
+def test_a_worker_that_ignores_sigterm_accuses_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fault is not verified, and no kill makes the queue lose a job."""
+    monkeypatch.setattr(workers, "GRACE_S", 0.0)
+    deaf = ["sh", "-c", 'trap "" TERM; exec "$@"', "sh", *PROGRAM, "work", "{address}", Path.cwd(), "forgets"]
+    with pytest.raises(Inconclusive, match=r"after\s+SIGTERM"):
+        queue("forgets", worker=deaf, faults="stop-worker", interval=1).check("at least once")
+    assert processes_with(Path.cwd()) == []
+
+
+def test_a_graceful_stop_must_be_named() -> None:
+    """So `all` and `workers` plan the same faults as in stored runs. Only a job queue can have it."""
+    known = worker_faults(in_processes=True, is_async=False)
+    assert chosen(["all", "workers"], known | {"stop-worker": ""}) == ["pause-worker", "kill-worker"]
+    with pytest.raises(UsageError, match="for the workers of a JobQueue"):
+        chosen(["stop-worker"], known)
 
 
 def test_a_paused_job_runs_twice_at_once() -> None:
