@@ -14,6 +14,7 @@ import pytest
 
 from kingslayer import AnomalyFound
 from kingslayer.clusters.agent.processes import die_with
+from kingslayer.clusters.systems.etcd import install as etcd
 from kingslayer.clusters.systems.redis import install as redis
 from kingslayer.clusters.systems.zookeeper import install as zookeeper
 
@@ -61,6 +62,16 @@ def zookeeper_address(zookeeper_server, tmp_path):
     """The address of a running ZooKeeper."""
     with running(zookeeper_server, tmp_path / "zookeeper.log", b"srvr", b"Mode: standalone"):
         yield zookeeper_server.address
+
+
+@pytest.fixture
+def etcd_server(tmp_path):
+    """One etcd. Its leases may be as short as 1 s."""
+    address = f"127.0.0.1:{free_port()}"
+    options = ["--data-dir", tmp_path / "etcd", "--listen-peer-urls", f"http://127.0.0.1:{free_port()}"]
+    options += ["--listen-client-urls", f"http://{address}", "--advertise-client-urls", f"http://{address}"]
+    options += ["--heartbeat-interval", 50, "--election-timeout", 500]
+    return Server(address, command_of(etcd.install("3.5.30"), options))
 
 
 def free_port():
