@@ -41,5 +41,5 @@ class Member:
 def test_members_join_again(etcd_server):
     """A member whose lease has expired can join again. 2.11.1 goes on renewing that lease: its bug 1975524."""
     server = Server(f"etcd3+http://{etcd_server.address}?membership_timeout=1", command=etcd_server.command)
-    refusals = [coordination.MemberNotJoined, "Not Found"]  # the second is etcd's answer to a join with an expired lease
+    refusals = [coordination.MemberNotJoined, "Not Found"]  # etcd says this to a join with an expired lease
     Workers(Member, server=server, faults="pause-server", timeout=1, count=3, refusals=refusals).check_lock()
