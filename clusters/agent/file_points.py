@@ -57,7 +57,9 @@ class FilePoints(Points):
             path = path_of(call)
         except OSError:  # the call will fail by itself, or its thread has ended
             return False
-        site = site_of(CALLS[call.name], path, self.folder) if path[0] == "/" else ""
+        if path[0] != "/":
+            return False
+        site = site_of(CALLS[call.name], path, self.folder)
         if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):
             return False
         if call.thread != self.thread:
@@ -113,9 +115,9 @@ def path_of(call: Call) -> str:
     Raises:
         OSError: there is no such file, or the thread has ended.
     """
-    process, first = f"/proc/{call.thread}", call.arguments[0]
     if call.name in BY_DESCRIPTOR:
-        return os.readlink(f"{process}/fd/{first}")
+        return os.readlink(f"/proc/{call.thread}/fd/{call.arguments[0]}")
+    process, first = f"/proc/{call.thread}", call.arguments[0]
     if call.name == "msync":
         return mapped_at(process, first)
     folder, place = (CURRENT_FOLDER, first) if call.name in BY_PATH else (first & 0xFFFFFFFF, call.arguments[1])

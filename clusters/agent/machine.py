@@ -40,6 +40,7 @@ class Machine:
         ends: servers that ended although the harness ended none: when (CLOCK_MONOTONIC in ns), and the exit code, which
             is the negative number of the signal that killed it.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
+        select: waits for the selector, for at most so many seconds.
         spawn: starts a child of the agent; see rights.spawn.
         stopped: called with the id and the status of each thread that the agent traces, when it stops.
         untraced: returns a context in which the agent traces no thread, so that another process can.
@@ -50,6 +51,7 @@ class Machine:
     def __init__(self, reply: Callable[[dict[str, Any]], None]) -> None:
         self.reply = reply
         self.selector = selectors.PollSelector()  # unlike epoll, it lets a held call hand its processor to us
+        self.select: Callable[[float], list[tuple[selectors.SelectorKey, int]]] = self.selector.select
         self.jobs = Jobs(self.selector)
         self.ip = ""
         self.peers: list[str] = []
@@ -73,7 +75,7 @@ class Machine:
     def seccomp(self) -> Seccomp:
         """The filter of system calls, which all later children get. Raises Refused if this kernel has none."""
         seccomp = Seccomp(self.selector)
-        self.spawn = seccomp.spawn
+        self.spawn, self.select = seccomp.spawn, seccomp.select
         return seccomp
 
     def family(self) -> list[int]:

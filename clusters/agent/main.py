@@ -77,7 +77,7 @@ class Agent:
             at_the_end.callback(self.machine.kill_all)  # runs first: nothing may send packets once the rules are gone
             idle_ns = time.monotonic_ns()  # since when there is nothing to answer
             while not self.ending:
-                ready = selector.select(self.tick())
+                ready = self.machine.select(self.tick())
                 if (now_ns := time.monotonic_ns()) - idle_ns > STALL_NS:
                     self.machine.stalls.append((idle_ns, now_ns))
                 for key, _ in ready:

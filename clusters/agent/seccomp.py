@@ -17,6 +17,7 @@ import selectors
 import signal
 import socket
 import struct
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kingslayer.clusters.agent.processes import LIBC, Refused
@@ -41,6 +42,7 @@ LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, RETURN = 0x20, 0x15, 0x25, 0x06
 NUMBER_AT, ARCHITECTURE_AT, FIRST_ARGUMENT_AT = 0, 4, 16  # in struct seccomp_data
 ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
 CALL = struct.Struct("QI4xi12x6Q")  # struct seccomp_notif: the call's id, the thread, its number, its arguments
+NO_CALL = bytes(CALL.size)
 ANSWER, GO_ON = struct.Struct("QqiI"), 1  # struct seccomp_notif_resp: the call's id, result, error, flags
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
 ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
@@ -82,6 +84,7 @@ class Seccomp:
         if not is_possible():
             raise Refused("this kernel cannot hold system calls, which takes seccomp's user notification (Linux 5.5)")
         self.selector = selector
+        self.listeners: dict[tuple[int, int], Listener] = {}  # by what poll says when it has a call
         self.names: dict[int, str] = {}
         self.takers: dict[str, list[Callable[[Call], bool]]] = {}
 
@@ -102,6 +105,7 @@ class Seccomp:
             with contextlib.suppress(BlockingIOError):
                 listeners.extend(Listener(each, self.names) for each in socket.recv_fds(ours, 1, 1)[1])
                 self.selector.register(listeners[0].descriptor, selectors.EVENT_READ, lambda: self._take(listeners[0]))
+                self.listeners[listeners[0].descriptor, select.POLLIN] = listeners[0]
 
         def serve() -> None:
             listen()
@@ -115,17 +119,35 @@ class Seccomp:
             listen()
         return process
 
+    def select(self, timeout_s: float) -> list[tuple[selectors.SelectorKey, int]]:
+        """Wait as the selector does. Calls that nobody holds do not end the wait: there are thousands in a second."""
+        poll, end_s = select.poll(), time.monotonic() + timeout_s
+        for descriptor in self.selector.get_map():
+            poll.register(descriptor, select.POLLIN)
+        while (left_s := end_s - time.monotonic()) > 0:
+            ready = poll.poll(left_s * 1000)
+            if len(ready) != 1 or ready[0] not in self.listeners or self._is_held(self.listeners[ready[0]]):
+                break
+        return self.selector.select(0)
+
     def _take(self, listener: Listener) -> None:
         """Handle one call, or the end of all processes that this listener covers."""
         for _, event in listener.poll.poll(0):
             if event & select.POLLHUP:
                 self.selector.unregister(listener.descriptor)
+                del self.listeners[listener.descriptor, select.POLLIN]
                 listener.close()
-            elif call := listener.receive():
-                for take in self.takers[call.name]:
-                    if take(call):
-                        return
-                call.answer()
+            else:
+                self._is_held(listener)
+
+    def _is_held(self, listener: Listener) -> bool:
+        """Receive a call, and let it go on unless a part takes it."""
+        if call := listener.receive():
+            for take in self.takers[call.name]:
+                if take(call):
+                    return True
+            call.answer()
+        return False
 
 
 class Listener:
@@ -140,12 +162,10 @@ class Listener:
 
     def receive(self) -> Call | None:
         """Return the next call; None if it was interrupted."""
-        buffer = bytearray(CALL.size)
         try:
-            fcntl.ioctl(self.descriptor, RECEIVE, buffer, True)
+            identity, thread, number, *arguments = CALL.unpack(fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL))
         except (FileNotFoundError, InterruptedError):
             return None
-        identity, thread, number, *arguments = CALL.unpack(buffer)
         return Call(self, identity, thread, self.names[number], arguments)
 
     def close(self) -> None:
