@@ -46,7 +46,7 @@ KEPT: Final = 40
 """How many revisions a compaction leaves: fewer than BACK_MAX, so some watches start too early."""
 COMPACTIONS: Final = ("behind", "newest")
 PROGRESS: Final = ("no", "yes")
-WATCHES: Final = ("short", "long")
+WATCHES: Final = ("short", "slow", "long")
 """The values of the options of these names."""
 BURST_MAX: Final = 24
 REST_MAX: Final = 60
@@ -56,6 +56,10 @@ LONG_S: Final = 30.0
 LONG_AHEAD_MAX: Final = 20_000
 IDLE_S: Final = 3.0
 """With watches=long: so many run at a time, for so long, from so far ahead. They end after IDLE_S without a write."""
+STALL_S: Final = 4.0
+SLOW_S: Final = 6.0
+PADDING: Final = "." * 2000
+"""With watches=slow: a watch reads nothing for a part of its time. Values are padded, so that buffers fill soon."""
 
 
 class Progress(Watch, Protocol):
@@ -138,9 +142,9 @@ class WatchClient(FacetClient):
 
     _facet: Progress  # a Watch will do without `with_progress`
 
-    def __init__(self, facet: Watch, known: _Known, with_progress: bool = False) -> None:
+    def __init__(self, facet: Watch, known: _Known, with_progress: bool = False, *, pads: bool = False) -> None:
         super().__init__(facet)
-        self._known, self._with_progress = known, with_progress
+        self._known, self._with_progress, self._pads = known, with_progress, pads
 
     async def invoke(self, call: Call) -> Any:
         """Do one call.
@@ -158,7 +162,7 @@ class WatchClient(FacetClient):
             finally:
                 self._known.watching -= 1
         if call.f == "put":
-            revision = await self._facet.put(call.key, call.value)
+            revision = await self._facet.put(call.key, [call.value, PADDING] if self._pads else call.value)
             self._known.wrote(call.key, revision)
             return {"value": call.value, "revision": revision}
         if call.f == "delete":
@@ -180,8 +184,13 @@ class WatchClient(FacetClient):
             return call.value
         raise ContractError(f"a watch has no operation {call.f!r}")
 
-    async def _watch(self, prefix: str, start: int | None, seconds: float, until: int | None = None) -> Any:
-        """Collect changes for `seconds`; with `until`, up to that revision, which must come in time."""
+    async def _watch(
+        self, prefix: str, start: int | None, seconds: float, until: int | None = None, stall_s: float = 0
+    ) -> Any:
+        """Collect changes for `seconds`; with `until`, up to that revision, which must come in time.
+
+        After the first change, it reads nothing for `stall_s`.
+        """
         found: dict[str, Any] = {"changes": []}
         changes = found["changes"]
         watch = self._facet.watch_with_progress if self._with_progress else self._facet.watch
@@ -194,6 +203,8 @@ class WatchClient(FacetClient):
                     changes.append(_recorded(change))
                     if until is not None and change.revision >= until:
                         break
+                    if stall_s and len(changes) == 1:
+                        await asyncio.sleep(stall_s)
         except TimeoutError:
             pass
         except OpError as reason:
@@ -233,8 +244,9 @@ class WatchClient(FacetClient):
 
 
 def _recorded(change: Change) -> list[Any]:
-    """Return a change as the history records it."""
-    told = [] if change.value is UNSET else [change.value]
+    """Return a change as the history records it, without the padding of its value if that is intact."""
+    value = change.value
+    told = [] if value is UNSET else [value[0] if isinstance(value, list) and value[1:] == [PADDING] else value]
     return [change.revision, change.key, *told]
 
 
@@ -249,6 +261,7 @@ class WatchWorkload:
         options: compactions: with "newest", writes come in bursts. After each one, a compaction keeps only the newest
             revision, and nobody writes for a while. progress: with "yes", watches ask for progress notifications.
             watches: with "long", a few watches outlast the faults, all other clients write, and nothing is compacted.
+            With "slow", a few watches stop reading for seconds, so that the server must hold their changes back.
     """
 
     name = "watch"
@@ -263,8 +276,9 @@ class WatchWorkload:
         self._values = itertools.count(1)
         self._in_bursts = options.get("compactions") == "newest"
         self._is_long = options.get("watches") == "long"
-        if self._is_long and self._in_bursts:
-            raise UsageError("with watches=long, nothing is compacted", "leave out compactions=newest")
+        self._is_slow = options.get("watches") == "slow"
+        if (self._is_long or self._is_slow) and self._in_bursts:
+            raise UsageError(f"watches={options['watches']} has no bursts of writes", "leave out compactions=newest")
         self._coming: list[Callable[[Random], Call]] = []
         self._with_progress = options.get("progress") == "yes"
         if self._with_progress:
@@ -272,12 +286,14 @@ class WatchWorkload:
 
     def client(self, facet: Watch) -> Client:
         """Return a client of one watch facet."""
-        return WatchClient(facet, self._known, self._with_progress)
+        return WatchClient(facet, self._known, self._with_progress, pads=self._is_slow)
 
     def generator(self) -> Generator:
         """Return the mix of operations, without end."""
         if self._is_long:
             return calls(self._beside_long)
+        if self._is_slow:
+            return calls(self._beside_slow)
         if self._in_bursts:
             return calls(self._of_burst)
         return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._look))
@@ -304,6 +320,14 @@ class WatchWorkload:
         if start is not None and random.random() < 0.5:
             start += random.randrange(LONG_AHEAD_MAX)
         return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
+
+    def _beside_slow(self, random: Random) -> Call:
+        """Return a write; or sometimes a slow watch, while there are too few, or rarely a compaction."""
+        draw = random.random()
+        if draw < 0.05 and self._known.watching < LONG_WATCHES:
+            call = self._watch(random)
+            return Call("watch", call.key, call.value | {"seconds": SLOW_S, "stall_s": STALL_S}, SLOW_S)
+        return self._look(random) if draw > 0.999 else self._write(random)
 
     def _of_burst(self, random: Random) -> Call:
         """Return the next operation of a burst, its compaction, and the rest. Most bursts end with deletions."""

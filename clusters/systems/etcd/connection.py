@@ -49,6 +49,8 @@ class Connection:
         address: "ip:port" of the node's client port.
     """
 
+    _options: tuple[tuple[str, int], ...] = CHANNEL_OPTIONS
+
     def __init__(self, address: str) -> None:
         self._address = address
         self._channel: grpc.aio.Channel | None = None
@@ -70,7 +72,7 @@ class Connection:
         if self._access.is_tls:
             await self._open_tls()
             return
-        self._channel = grpc.aio.insecure_channel(f"ipv4:{self._address}", options=CHANNEL_OPTIONS)
+        self._channel = grpc.aio.insecure_channel(f"ipv4:{self._address}", options=self._options)
         try:
             await asyncio.wait_for(self._channel.channel_ready(), OPEN_TIMEOUT_S)
         except TimeoutError:
@@ -80,7 +82,7 @@ class Connection:
         access = self._access
         name = [("grpc.ssl_target_name_override", self._host)] if self._host else []
         credentials = grpc.ssl_channel_credentials(access.ca, access.key, access.cert)
-        self._channel = grpc.aio.secure_channel(f"ipv4:{self._address}", credentials, [*CHANNEL_OPTIONS, *name])
+        self._channel = grpc.aio.secure_channel(f"ipv4:{self._address}", credentials, [*self._options, *name])
         try:  # only a call tells why a handshake fails
             await self._channel.unary_unary(_VERSION)(b"", timeout=TLS_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:

@@ -9,7 +9,7 @@ from typing import Any, Final
 import grpc.aio
 import msgspec
 
-from kingslayer.clusters.systems.etcd.connection import Connection, describe
+from kingslayer.clusters.systems.etcd.connection import CHANNEL_OPTIONS, Connection, describe
 from kingslayer.clusters.systems.etcd.wire import kv
 from kingslayer.clusters.systems.etcd.wire import watch as wire
 from kingslayer.clusters.systems.etcd.wire.protobuf import WireError
@@ -18,11 +18,15 @@ from kingslayer.facets import Change
 
 _NEVER: Final = 1 << 62
 """A revision that is never reached."""
+READ_AHEAD: Final = 16
+"""So many replies wait for a slow consumer. Further ones stay in the server."""
 
 
 class EtcdWatch(Connection):
     """Writes, and one watch at a time, through one node."""
 
+    # By default grpc widens its window to megabytes, and the server would not notice a slow consumer.
+    _options = (*CHANNEL_OPTIONS, ("grpc.http2.bdp_probe", 0))
     _watching: _Watching | None = None
 
     async def put(self, key: str, value: Any) -> int:
@@ -88,7 +92,7 @@ class _Watching:
     def __init__(self, call: Any, prefix: str, start: int | None) -> None:
         self._call = call
         self._request = wire.create_request(prefix.encode(), start)
-        self._replies: asyncio.Queue[wire.WatchReply | Definite] = asyncio.Queue()
+        self._replies: asyncio.Queue[wire.WatchReply | Definite] = asyncio.Queue(READ_AHEAD)
         self._reader = asyncio.create_task(self._read())
         self._id = 0
 
@@ -148,12 +152,12 @@ class _Watching:
         """Queue every reply, and finally the reason why the stream ended."""
         try:
             while (data := await self._call.read()) is not grpc.aio.EOF:
-                self._replies.put_nowait(wire.watch_reply(data))
-            self._replies.put_nowait(Definite("the server ended the stream"))
+                await self._replies.put(wire.watch_reply(data))
+            await self._replies.put(Definite("the server ended the stream"))
         except grpc.aio.AioRpcError as error:
-            self._replies.put_nowait(Definite(describe(error)))
+            await self._replies.put(Definite(describe(error)))
         except WireError as error:
-            self._replies.put_nowait(Definite(f"the server sent a malformed reply: {error}"))
+            await self._replies.put(Definite(f"the server sent a malformed reply: {error}"))
 
     def end(self) -> None:
         """Drop the stream."""

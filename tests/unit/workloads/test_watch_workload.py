@@ -13,7 +13,7 @@ from msgspec import UNSET
 from kingslayer.errors import ContractError, Definite, Indefinite, UsageError
 from kingslayer.facets import FROM_NOW, Change
 from kingslayer.op import Call
-from kingslayer.workloads.watch import KEPT, PREFIXES, WatchWorkload
+from kingslayer.workloads.watch import KEPT, PADDING, PREFIXES, WatchWorkload
 from tests.unit.workloads.test_register import asked
 
 
@@ -123,8 +123,21 @@ def test_long_watches_run_beside_writes_and_end_when_nothing_is_written(monkeypa
     monkeypatch.setattr("kingslayer.workloads.watch.IDLE_S", 0.001)
     found = done(Scripted(CHANGES[:1]), Call("watch", "a/", watches[0] | {"seconds": 1e6}), workload)
     assert found == {"changes": [[8, "a/1", 3]]}
-    with pytest.raises(UsageError, match="nothing is compacted"):
+    with pytest.raises(UsageError, match="has no bursts"):
         WatchWorkload({"watches": "long", "compactions": "newest"})
+
+
+def test_a_slow_watch_stops_reading_and_only_intact_padding_is_left_out() -> None:
+    """A damaged value stays as it came, so the checker sees that nobody wrote it."""
+    workload = WatchWorkload({"watches": "slow"})
+    watch = next(call for _, call in asked(workload.generator(), 200) if call.f == "watch")
+    assert 0 < watch.value["stall_s"] < watch.value["seconds"]
+    facet = Scripted([Change("a/1", 8, [3, PADDING]), Change("a/1", 9, [4, "."])])
+    assert done(facet, Call("put", "a/1", 3), workload) == {"value": 3, "revision": 7}
+    assert facet.calls == [("put", "a/1", [3, PADDING])]
+    for stall_s, changes in ((1e6, [[8, "a/1", 3]]), (0, [[8, "a/1", 3], [9, "a/1", [4, "."]]])):
+        call = Call("watch", "a/", {"start": 1, "seconds": 0.01, "stall_s": stall_s})
+        assert done(facet, call, workload) == {"changes": changes}
 
 
 def test_a_stream_that_breaks_leaves_what_it_had_delivered() -> None:
