@@ -159,7 +159,10 @@ class HasUpgrades(Protocol):
 
 @runtime_checkable
 class HasAdministration(Protocol):
-    """This system can do some of the actions compact, defragment, snapshot, move-leader, and alarm with disarm."""
+    """This system can do some of the actions compact, defragment, snapshot, move-leader, and alarm with disarm.
+
+    The fault lag asks for fill-log, if there is one: so many entries without effect that the log drops all older ones.
+    """
 
     @property
     def actions(self) -> Mapping[str, Callable[[Any, Node], Awaitable[dict[str, Any]]]]:

@@ -112,9 +112,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         int, Option("Number of separate processes that hold the clients. By default none.", least=0, most=99)
     ] = 0
     schedule: Annotated[str, Option("Inject exactly the faults of this schedule.json.", "FILE")] = ""
-    points: Annotated[
-        str, Option("The sites that crash-point and function-point may hit, such as rename or defrag.", "REGEX")
-    ] = ""
+    points: Annotated[str, Option("The sites that faults at points may hit, such as rename or defrag.", "REGEX")] = ""
     facets: Annotated[
         dict[str, str],
         Option(

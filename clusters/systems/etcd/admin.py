@@ -5,18 +5,25 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from base64 import b64decode
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from kingslayer.clusters.systems.shared.http import download
-from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.errors import OpError
 from kingslayer.protocols import Node
 
+if TYPE_CHECKING:
+    from kingslayer.clusters.systems.etcd.system import Etcd
+
 _ANY_KEY: Final = "AA=="
+ENTRIES_UNDER_WAY: Final = 600
+"""A leader sends 512 messages to a silent member, which that member may still read."""
+FILL_MAX: Final = 7000
+FILL_AT_ONCE: Final = 50
+FILL_TIMEOUT_S: Final = 2.0
 
 
-async def compact(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Drop all old revisions. etcd must then refuse to do it again."""
     revision = int((await _ask(etcd, node, "kv/range", key=_ANY_KEY))["header"]["revision"])
     for _ in range(2):
@@ -29,7 +36,7 @@ async def compact(etcd: ServerSystem, node: Node) -> dict[str, Any]:
     raise OSError(f"revision {revision} is not compacted")
 
 
-async def defragment(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def defragment(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Let the node write its database anew. It answers when that is done."""
     before = await _ask(etcd, node, "maintenance/status")
     await _ask(etcd, node, "maintenance/defragment")
@@ -37,9 +44,9 @@ async def defragment(etcd: ServerSystem, node: Node) -> dict[str, Any]:
     return {"bytes": [int(before["dbSize"]), int(after["dbSize"])]}
 
 
-async def snapshot(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def snapshot(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Fetch a backup. Its last piece must be the checksum of the others."""
-    lines = (await download(etcd.address(node), "POST", "/v3/maintenance/snapshot", b"{}")).splitlines()
+    lines = (await etcd.post(node, "maintenance/snapshot", {})).splitlines()
     pieces = [b64decode(msgspec.json.decode(line).get("result", {}).get("blob", "")) for line in lines]
     data = b"".join(pieces[:-1])
     if pieces[-1:] != [hashlib.sha256(data).digest()]:
@@ -47,7 +54,7 @@ async def snapshot(etcd: ServerSystem, node: Node) -> dict[str, Any]:
     return {"bytes": len(data)}
 
 
-async def move_leader(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Make this node the leader; if it leads already, another one."""
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
     told = await asyncio.gather(*(_ask(etcd, each, "maintenance/status") for each in nodes))
@@ -61,17 +68,17 @@ async def move_leader(etcd: ServerSystem, node: Node) -> dict[str, Any]:
     return {"from": leader.name, "to": successor.name}
 
 
-async def alarm(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def alarm(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Say that the node has no space left. The cluster then refuses writes."""
     return await _set_alarm(etcd, node, "ACTIVATE", ["NOSPACE"])
 
 
-async def disarm(etcd: ServerSystem, node: Node) -> dict[str, Any]:
+async def disarm(etcd: Etcd, node: Node) -> dict[str, Any]:
     """End that alarm."""
     return await _set_alarm(etcd, node, "DEACTIVATE", [])
 
 
-async def _set_alarm(etcd: ServerSystem, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
+async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
     member = (await _ask(etcd, node, "maintenance/status"))["header"]["member_id"]
     await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
     alarms = [each["alarm"] for each in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
@@ -80,8 +87,30 @@ async def _set_alarm(etcd: ServerSystem, node: Node, action: str, wanted: list[s
     return {"alarms": alarms}
 
 
-async def _ask(etcd: ServerSystem, node: Node, path: str, **fields: Any) -> Any:
-    return msgspec.json.decode(await download(etcd.address(node), "POST", f"/v3/{path}", msgspec.json.encode(fields)))
+async def fill_log(etcd: Etcd, node: Node) -> dict[str, Any]:
+    """Delete a key that does not exist, again and again. Each time is an entry of the log, and makes no revision."""
+    facet: Any = etcd.facets["watch"](node, {})
+    wanted, done = min(etcd.entries_kept() + ENTRIES_UNDER_WAY, FILL_MAX), 0
+
+    async def delete() -> None:
+        nonlocal done
+        while done < wanted:
+            try:
+                await asyncio.wait_for(facet.delete("never written"), FILL_TIMEOUT_S)
+                done += 1
+            except (OpError, TimeoutError):
+                await asyncio.sleep(FILL_TIMEOUT_S / 10)
+
+    try:
+        await facet.open()
+        await asyncio.gather(*(delete() for _ in range(FILL_AT_ONCE)))
+    finally:
+        await facet.close()
+    return {"entries": done}
+
+
+async def _ask(etcd: Etcd, node: Node, path: str, **fields: Any) -> Any:
+    return msgspec.json.decode(await etcd.post(node, path, fields))
 
 
 ACTIONS: Final = {
@@ -91,4 +120,5 @@ ACTIONS: Final = {
     "move-leader": move_leader,
     "alarm": alarm,
     "disarm": disarm,
+    "fill-log": fill_log,
 }

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import msgspec
 
-from kingslayer.clusters.systems.shared.http import download
 from kingslayer.protocols import NodeDigest
 
 _ALL_KEYS: Final = {"key": "AA==", "range_end": "AA=="}
@@ -39,7 +39,7 @@ class _Range(msgspec.Struct):
     kvs: list[_KeyValue] = []
 
 
-async def digest_of(address: str, at: Any) -> NodeDigest:
+async def digest_of(post: Callable[[str, Mapping[str, Any]], Awaitable[bytes]], at: Any) -> NodeDigest:
     """Return etcd's hash of all changes up to a revision; after a compaction, a hash of the keys at that revision.
 
     After a compaction, equal members may have different hashes of their changes (etcd issue 18337). The two kinds of
@@ -51,12 +51,11 @@ async def digest_of(address: str, at: Any) -> NodeDigest:
     """
     wanted = 0 if at is None else at["revision"]
     if at is None or "compacted" not in at:
-        body = msgspec.json.encode({"revision": str(wanted)})
-        reply = await download(address, "POST", "/v3/maintenance/hashkv", body)  # "hash" takes no revision
+        reply = await post("maintenance/hashkv", {"revision": str(wanted)})  # "hash" takes no revision
         found = msgspec.json.decode(reply, type=_Hash)
         if int(found.compact_revision) <= 0:
             return NodeDigest({"revision": wanted or int(found.header.revision)}, f"{found.hash:08x}")
-    body = msgspec.json.encode(_ALL_KEYS | {"revision": str(wanted), "serializable": True})
-    keys = msgspec.json.decode(await download(address, "POST", "/v3/kv/range", body), type=_Range)
+    reply = await post("kv/range", _ALL_KEYS | {"revision": str(wanted), "serializable": True})
+    keys = msgspec.json.decode(reply, type=_Range)
     digest = hashlib.sha256(msgspec.json.encode(keys.kvs)).hexdigest()[:8]
     return NodeDigest({"revision": wanted or int(keys.header.revision), "compacted": True}, digest)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, cast
 
 import msgspec
 
 from kingslayer.clusters.packages.installed import Installed
+from kingslayer.clusters.systems.etcd import gateway
+from kingslayer.clusters.systems.etcd.access import Access
 from kingslayer.clusters.systems.etcd.admin import ACTIONS
 from kingslayer.clusters.systems.etcd.digests import digest_of
 from kingslayer.clusters.systems.etcd.install import OLDEST, PROGRAM, VERSIONS, install
@@ -20,6 +23,7 @@ from kingslayer.clusters.systems.shared.members import DATA
 from kingslayer.clusters.systems.shared.server import SETTINGS
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.errors import UsageError
+from kingslayer.facets import Facet
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
 
 CLIENT_PORT: Final = 2379
@@ -34,6 +38,9 @@ ASK_TIMEOUT_S: Final = 0.5
 SMALL: Final = "small"
 """The value of the option `settings` with which rare work is done often, and in many steps."""
 
+_KEPT: Final = {"snapshot-count": 100_000, "snapshot-catchup-entries": 5000}
+"""The settings that decide how long the log is, with their defaults."""
+
 _SURROUNDINGS: Final = (
     "no space left|read-only file system|input/output error|too many open files|cannot allocate memory|"
     "out of memory|newosproc|address already in use|error validating peerURLs"
@@ -41,6 +48,9 @@ _SURROUNDINGS: Final = (
 """Errors that end a server without being its fault. The last one: the members changed while it was starting."""
 _LOGGED: Final = "failed to |cannot "
 """How the logger's panics with an error begin. Go repeats them without that error, so only their JSON line counts."""
+
+_AS_ROOT: Final = ("membership", "watch", "progress", "revisions")
+"""The facets that change members or compact, which only root may do."""
 
 _ROLES: Final = {
     "StateLeader": "leader",
@@ -72,7 +82,7 @@ class Etcd(MemberChanges, UpgradeSystem):
     """etcd with explicit timeouts, and otherwise in its default configuration. Every node is a member.
 
     The option `fsync=off` starts the members with --unsafe-no-fsync: they flush nothing, and lose acknowledged writes
-    when their power is cut.
+    when their power is cut. With `auth=on`, clients log in with passwords.
     """
 
     name = "etcd"
@@ -84,6 +94,7 @@ class Etcd(MemberChanges, UpgradeSystem):
     options: ClassVar = {
         "reads": ("linearizable", "serializable"),
         "fsync": ("on", "off"),
+        "auth": ("off", "on"),
         "settings": (*SETTINGS, SMALL),
     }
     tunable: ClassVar = {
@@ -127,6 +138,8 @@ class Etcd(MemberChanges, UpgradeSystem):
         super().__init__(version, options)
         if self.chosen["fsync"] == "off" and not self.is_at_least(3, 5):
             raise UsageError(f"etcd {self.version} cannot run without fsync", "choose version 3.5 or later")
+        self._has_users = self.chosen["auth"] == "on"
+        self._access: dict[tuple[str, str], Access] = {}  # by node and user: a token is lost when its node restarts
         if self.chosen["settings"] == SMALL:
             random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
             self.drawn = {name: random.choice(values) for name, values in self._small().items()}
@@ -140,6 +153,11 @@ class Etcd(MemberChanges, UpgradeSystem):
         if self.is_at_least(3, 5, 14):
             small[f"{prefix}snapshot-catchup-entries"] = (10, 100)
         return {**self.tunable, **small}
+
+    def entries_kept(self) -> int:
+        """Return after how many more entries a member's log has certainly dropped the present ones."""
+        chosen = {name.removeprefix("experimental-"): value for name, value in self.drawn.items()}
+        return sum(int(str(chosen.get(name, default))) for name, default in _KEPT.items())
 
     def _install(self) -> Installed:
         return install(self.version)
@@ -163,6 +181,9 @@ class Etcd(MemberChanges, UpgradeSystem):
             await self.wait([node], _answers_peers, "start", STARTED_TIMEOUT_S)
         await self.wait(nodes, self.ready, "become healthy", HEALTHY_TIMEOUT_S)
         self.node_names = self.names_of(await members_of(nodes[0]))
+        if self._has_users:
+            self._access.clear()
+            await gateway.enable_authentication(self.address(nodes[0]))
 
     async def ready(self, node: Node) -> bool:
         """Say whether the node can do a linearizable read now, which is what etcd's /health tries."""
@@ -195,7 +216,23 @@ class Etcd(MemberChanges, UpgradeSystem):
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         """See HasDigest."""
-        return await digest_of(self.address(node), at)
+        return await digest_of(partial(self.post, node), at)
+
+    async def post(self, node: Node, path: str, fields: Mapping[str, Any]) -> bytes:
+        """Send a request to a node's JSON gateway, as root if there are users, and return the reply.
+
+        Raises:
+            OSError, OpError: it is refused, or not answered.
+        """
+        return await gateway.post(self.address(node), path, fields, gateway.ROOT if self._has_users else "")
+
+    def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        client: Any = super()._facet(facet, node, options)
+        if not self._has_users:
+            return cast("Facet", client)
+        user = gateway.ROOT if facet in _AS_ROOT else gateway.USER
+        access = self._access.setdefault((node.name, user), Access(user=user, password=user))
+        return cast("Facet", client.secured(access))
 
     def command(self, node: Node, members: Mapping[str, str], token: str = "") -> list[str]:
         """See MemberChanges. etcd ignores the initial-* flags once the member has data."""
@@ -217,6 +254,7 @@ class Etcd(MemberChanges, UpgradeSystem):
             **self.drawn,
         }
         more = ["--unsafe-no-fsync"] if self.chosen["fsync"] == "off" else []
+        more += ["--bcrypt-cost=4"] if self._has_users else []  # the cheapest, since clients log in often
         return [*self.installed.command, *(f"--{name}={value}" for name, value in flags.items()), *more]
 
 

@@ -77,14 +77,14 @@ async def get(address: str, port: int, path: str, *, timeout_s: float, headers: 
     return reply.body
 
 
-async def download(address: str, method: str, path: str, body: bytes = b"") -> bytes:
+async def download(address: str, method: str, path: str, body: bytes = b"", headers: str = "") -> bytes:
     """Return the body of a reply with status 200, which may be as large as a backup. `address` is "ip:port".
 
     Raises:
         OSError: it has another status, or does not come in time.
         OpError: see HttpConnection.request.
     """
-    connection = HttpConnection(address)
+    connection = HttpConnection(address, headers)
     try:
         async with asyncio.timeout(DOWNLOAD_TIMEOUT_S):
             reply = await connection.request(method, path, body, DOWNLOAD_BYTES_MAX)
