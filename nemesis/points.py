@@ -111,6 +111,7 @@ class Stage(NamedTuple):
     nth: int = 1
     site: str = ""
     but: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
 
 
 def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
@@ -179,13 +180,13 @@ class AtPoint:
             await self._wait(await self._look())
         finally:
             await self._end_work()
-        nodes = list(self.hits if self._during == "work" else params.nodes)
+        nodes = list(params.nodes if self._provokes() else self.hits)
         decided = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
         if self.hits:
             return decided | {"site": next(iter(self.hits.values())).site}
         what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
-        if self._during == "work":
+        if not self._provokes():
             raise Definite(missed)
         return decided | {"note": missed}
 
@@ -200,6 +201,14 @@ class AtPoint:
         """Start the dead servers."""
         await self._disarm()
         return await restart_dead(self._cluster, self._params.nodes)
+
+    def _provokes(self) -> bool:
+        """Say whether the fault does something to the servers even if they reach no point."""
+        return self._during != "work"
+
+    def _must_finish(self, name: str) -> bool:
+        """Say whether a server's work goes on after the wait. A start without a hit does: it may be half-way."""
+        return self._during == "start" and name not in self.hits
 
     def _may_hit(self, site: str) -> bool:
         return bool(re.search(self._params.pattern, site))
@@ -228,11 +237,11 @@ class AtPoint:
         if self._during == "start":
             await self._kill(params.nodes)
         start_s = loop.time()
-        for until_share, nth, site, but in planned:
-            arms = (points.arm(self._action, params.hold_ms, nth, site, but) for points in self._points.values())
+        for stage in planned:
+            arms = (points.arm(self._action, params.hold_ms, *stage[1:]) for points in self._points.values())
             await every(arms, "arming of points")
             self._begin_work()
-            while not await self._gather() and loop.time() < start_s + until_share * params.within_s:
+            while not await self._gather() and loop.time() < start_s + stage.until * params.within_s:
                 await asyncio.sleep(PAUSE_S)
             if self.hits:
                 break
@@ -242,17 +251,19 @@ class AtPoint:
         await self._disarm()
 
     def _begin_work(self) -> None:
-        if not self._work and self._during != "work":
-            work = self._cluster.restart if self._during == "start" else self._administer
-            self._work = {name: asyncio.create_task(work(name)) for name in self._params.nodes}
+        if not self._work and self._provokes():
+            self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
 
-    async def _administer(self, name: str) -> None:
-        await administer(self._cluster, name, self._during)
+    async def _do_work(self, name: str) -> None:
+        if self._during == "start":
+            await self._cluster.restart(name)
+        else:
+            await administer(self._cluster, name, self._during)
 
     async def _end_work(self) -> None:
-        """Stop waiting for servers that may never answer. A start without a hit goes on: it may be half-way."""
+        """Stop waiting for servers that may never answer."""
         for name, task in self._work.items():
-            if self._during != "start" or name in self.hits:
+            if not self._must_finish(name):
                 task.cancel()
         if self._work:
             await asyncio.wait(self._work.values())

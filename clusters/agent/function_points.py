@@ -45,8 +45,8 @@ class FunctionPoints(Points):
             self.breakpoints.attach()
             self.breakpoints.add(self.names)
 
-    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
-        super().do_arm(action, hold_ms, nth, site, but)
+    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
+        super().do_arm(action, hold_ms, nth, site, but, after)
         if self.trap is not None and self.breakpoints is not None:
             self.breakpoints.add(place for place, name in self.names.items() if self.trap.is_set_at(name))
 

@@ -21,18 +21,31 @@ LOOK_S = 0.002
 class Trap:
     """Which visit is to be held, and what happens then. kingslayer.parts.Points.arm describes the arguments."""
 
-    def __init__(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
+    def __init__(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
         self.action, self.hold_ms, self.nth = action, hold_ms, nth
-        self.site, self.but = site, set(but)
+        self.site, self.but, self.usual = site, set(but), set(after)
+        self.is_open = not after
         self.visits: Counter[str] = Counter()
+        self.steps, self.counted = 0, set[str]()  # how many sites have counted; which ones since the last unusual one
 
     def is_set_at(self, site: str) -> bool:
         return site == self.site if self.site else site not in self.but
 
+    def note(self, site: str) -> None:
+        """Note a visit to any site. The first one to an unusual site begins a new phase of the server's work."""
+        if self.usual and site not in self.usual:
+            self.usual.add(site)
+            self.counted.clear()
+            self.is_open = True
+
     def springs(self, site: str) -> bool:
         """Count a visit to a site at which the trap is set, and return whether it is the one."""
+        if not self.is_open:
+            return False
         self.visits[site] += 1
-        return (self.visits[site] if self.site else len(self.visits)) >= self.nth
+        self.steps += site not in self.counted
+        self.counted.add(site)
+        return (self.visits[site] if self.site else self.steps) >= self.nth
 
 
 class Points(Part):
@@ -59,9 +72,9 @@ class Points(Part):
             for site, count in self.visits.items()
         }
 
-    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str]) -> None:
+    def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
         if self.hit is None:
-            self.trap = Trap(action, hold_ms, nth, site, but)
+            self.trap = Trap(action, hold_ms, nth, site, but, after)
 
     def do_hit(self) -> dict[str, Any] | None:
         return self.hit
@@ -73,10 +86,10 @@ class Points(Part):
         """Count a visit to a site. If it is to be held, `self.thread` is its thread afterwards."""
         self.visits[site] += 1
         self.recent[site] += 1
-        trap = self.trap
-        if trap is None or not trap.is_set_at(site) or not self.pattern.search(site) or not self.fits(trap.action):
+        if (trap := self.trap) is None:
             return
-        if trap.springs(site):
+        trap.note(site)
+        if trap.is_set_at(site) and self.pattern.search(site) and self.fits(trap.action) and trap.springs(site):
             self.hits[site] += 1
             self.trap, self.hit = None, {"site": site, "nth": trap.visits[site], "action": trap.action}
             self.thread, self.since_s = thread, time.monotonic()

@@ -19,9 +19,7 @@ from kingslayer.parts import PARTS
 
 PIECE_BYTES = 4 << 20  # of a file, in one request
 NO_DISK_HINT = "leave power and disk out of the faults (--nemesis, --cluster-nemesis), or use another --backend"
-NO_SECCOMP_HINT = (
-    "leave crash-point, lag and disk out of --nemesis or --cluster-nemesis, or use a newer kernel"
-)
+NO_SECCOMP_HINT = "leave crash-point, lag and disk out of --nemesis or --cluster-nemesis, or use a newer kernel"
 WIPE_TIMEOUT_S = 30.0  # the data may be gigabytes
 IMAGE_TIMEOUT_S = 60.0  # a node without overlays copies the image
 

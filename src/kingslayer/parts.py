@@ -359,7 +359,9 @@ class Points(Protocol):
     async def sites(self) -> Mapping[str, Site]:
         """Return the sites that the server was seen to visit, by name."""
 
-    async def arm(self, action: str, hold_ms: float, nth: int, site: str, but: Sequence[str]) -> None:
+    async def arm(
+        self, action: str, hold_ms: float, nth: int, site: str, but: Sequence[str], after: Sequence[str]
+    ) -> None:
         """Hold one visit, and then act. This replaces an earlier `arm`, and does nothing after a hit.
 
         Args:
@@ -369,6 +371,8 @@ class Points(Protocol):
             nth: with a site, its nth visit is held. Otherwise the first visit to the nth different site.
             site: the only one that is armed; empty for all.
             but: sites that are not armed.
+            after: the usual sites, if any. Nothing counts before a visit to another one, and after the first visit to
+                each other one, all sites count again.
         """
 
     async def hit(self) -> Hit | None:

@@ -46,7 +46,7 @@ async def struck(node: Node, action: str, nth: int, hold_ms: float = 10) -> None
     """Start the writer on an empty node, and wait until it is held in a write."""
     await node.wipe()
     await node.file_points.watch("")
-    await node.file_points.arm(action, hold_ms, nth, WRITE, [])
+    await node.file_points.arm(action, hold_ms, nth, WRITE, [], [])
     await node.start(["python3", "-ISc", WRITER])
 
     async def is_held() -> bool:

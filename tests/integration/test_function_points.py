@@ -63,7 +63,7 @@ async def held_and_killed(_: Backend, nodes: Sequence[Node]) -> None:
     assert any(name.endswith("(*EtcdServer).Put") for name in await points.sites())
 
     await points.watch(PUT)
-    await points.arm("delay", 5000, 1, "", [])
+    await points.arm("delay", 5000, 1, "", [], [])
     write = asyncio.create_task(register.write("k", 2))
     await hit_of(node, done=False)
     (clocks,) = await node.clock.read()  # usually while the thread is held
@@ -75,7 +75,7 @@ async def held_and_killed(_: Backend, nodes: Sequence[Node]) -> None:
     assert (await register.read("k"), await node.condition()) == (2, before)
 
     await points.watch(PUT)
-    await points.arm("kill", 20, 1, "", [])
+    await points.arm("kill", 20, 1, "", [], [])
     write = asyncio.create_task(register.write("k", 3))
     assert (await hit_of(node, done=True)).held_ms >= 20
     assert (await node.state(), await node.ends()) == ("dead", [])

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
@@ -31,6 +32,13 @@ TOGETHER = (
 )
 """The kinds of faults that are active at the same time, each with the nodes that it may hit."""
 
+AT_POINTS = (
+    ({"crash-point": ["n1"], "function-point": ["n2"]}, "TracerPid:\t[1-9]"),
+    ({"lag": NODES}, "State:\tT"),
+)
+"""Faults whose injection lasts, each with what /proc says of a server meanwhile."""
+LASTING = {"crash-point": {"site": "none"}, "function-point": {"site": "main.main"}, "lag": {"behind_s": 300}}
+
 SEED = 4
 BEGIN_S, END_S = 1.0, 300.0
 IMAGE_S = 200.0  # the first run on a machine makes the image
@@ -44,6 +52,8 @@ def run_with(faults: Mapping[str, list[str]], backend: str, folder: Path) -> Ite
         {"fault": number, "kind": kind, "start_s": BEGIN_S, "stop_s": END_S, "params": family(kind).plan(random, nodes)}
         for number, (kind, nodes) in enumerate(faults.items())
     ]
+    for step in steps:
+        step["params"] |= LASTING[step["kind"]] | {"during": "work"} if step["kind"] in LASTING else {}
     (folder / "schedule.json").write_text(json.dumps({"steps": steps}))
     words = ["etcd", "--nodes", "3", "--backend", backend, "--rate", "100", "--time-limit", str(END_S + 10)]
     argv = [sys.executable, "-c", COMMAND, "run", *words, "--schedule", "schedule.json"]
@@ -74,20 +84,38 @@ def started_at(pid: int) -> str | None:
 
 def test_every_kind_of_fault_is_tried() -> None:
     """The next test covers every family of faults."""
-    on_servers = {"admin", "upgrade", "crash-point", "function-point"}  # they change only servers and their data
+    on_servers = {"admin", "upgrade"}  # they change only servers and their data
     in_harness = {name for name, each in FAMILIES.items() if each.needs_relays}  # a relay ends with its process
-    assert sorted(kind for faults in TOGETHER for kind in faults) == sorted(FAMILIES.keys() - on_servers - in_harness)
+    tried = [kind for faults in (*TOGETHER, LASTING) for kind in faults]
+    assert sorted(tried) == sorted(FAMILIES.keys() - on_servers - in_harness)
 
 
-@pytest.mark.parametrize("faults", TOGETHER, ids="-".join)
+def is_shown(sign: str, run: subprocess.Popen[bytes]) -> bool:
+    """Say whether the status of a process of a run matches."""
+    for pid in descendants(run.pid, parents()):
+        with suppress(OSError):
+            if re.search(sign, Path(f"/proc/{pid}/status").read_text()):
+                return True
+    return False
+
+
+@pytest.mark.parametrize(
+    ("faults", "sign"),
+    [pytest.param(each, "", id="-".join(each)) for each in TOGETHER]
+    + [pytest.param(each, sign, id="-".join(each), marks=pytest.mark.long) for each, sign in AT_POINTS],
+)
 def test_nothing_of_a_killed_run_is_left(
-    faults: Mapping[str, list[str]], backend_name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    faults: Mapping[str, list[str]], sign: str, backend_name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """5 s after `kill -9` every process and container of the run is gone. The next run removes the rest."""
     with run_with(faults, backend_name, tmp_path) as run:
         monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))  # as for the run, whose lock is there
         until_now(lambda: known_runs() != {} or run.poll() is not None, "the run has a folder", IMAGE_S)
-        until_now(lambda: active(tmp_path) == len(faults) or run.poll() is not None, "every fault is active", 60)
+
+        def is_active() -> bool:
+            return is_shown(sign, run) if sign else active(tmp_path) == len(faults)
+
+        until_now(lambda: is_active() or run.poll() is not None, "every fault is active", 60)
         assert run.poll() is None, (tmp_path / "said").read_text()
         (run_id,) = known_runs()
         living = {pid: started_at(pid) for pid in descendants(run.pid, parents())}

@@ -189,6 +189,8 @@ class Chooser:
                 config = _with_file(config, styles.lag_file(main, config.time_limit_s, styles.FAILOVERS), folder)
             elif style is styles.STORM:
                 config = self._with_storm(config, random, main, families, folder)
+            elif style is styles.CATCH_UP:
+                config = self._with_storm(config, random, main, [], folder)
             else:
                 config = _with_file(config, styles.lag_file(main, config.time_limit_s), folder)
             if (refusal := self._refusal(config)) is None:
@@ -221,7 +223,7 @@ class Chooser:
     def _with_storm(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
         """Add the main family and up to two others that restart servers, all during one kind of work."""
         bag = [name for name in bag if styles.can_storm(name)]
-        names = tuple(dict.fromkeys((main, *random.choices(bag, k=random.randint(0, 2)))))
+        names = tuple(dict.fromkeys((main, *random.choices(bag or [main], k=random.randint(0, 2)))))
         work = styles.choose_work(random, getattr(self._system, "actions", ()))
         config = replace(config, nemesis=names)
         schedule = styles.storm(plan_run(config), work, config)

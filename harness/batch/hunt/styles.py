@@ -3,6 +3,7 @@
 - A *storm*: servers crash as soon as they serve again, all during one kind of work. That saves starts of the
   harness, the faults go through the sites of that work, and a finding says which work is to blame.
 - A *lag*: one node misses so many writes that the others have dropped them from their logs.
+- A *catch-up*: a storm of the family lag, which needs three nodes, and watches that outlast it.
 - A *failover*: the leader is away until another node has taken over, and then comes back. It is for systems that say
   how long that takes: the faults of the other styles may be too short for them.
 - A *mix*: a few faults of any families.
@@ -51,7 +52,7 @@ MIX: Final = Style(
         "interval": (2.0, 2.0, 2.0, 3.0, 3.0, 6.0),
     },
     intervals=5,
-    varied=(*OF_SYSTEMS, *OF_WORKLOADS),
+    varied=(*OF_SYSTEMS, *OF_WORKLOADS, "auth"),
 )
 STORM: Final = Style(
     {
@@ -68,10 +69,12 @@ STORM: Final = Style(
 LAG: Final = Style(
     {"nodes": (3,), "concurrency": (60,), "rate": (900.0,), "op_timeout": (1.0,), "interval": (2.0,)},
     intervals=7,
-    extremes=(*OF_SYSTEMS, "watches"),
+    varied=("watches",),
+    extremes=OF_SYSTEMS,
 )
+CATCH_UP: Final = Style({**STORM.values, "nodes": (3,)}, STORM.intervals, extremes=(*OF_SYSTEMS, "watches"))
 STORM_SHARE: Final = 0.8
-LAG_SHARE: Final = 0.6
+LAG_SHARE: Final = 0.3
 """Of the runs whose main family allows that style."""
 LAGS: Final = {"partition": 'shape = "one"', "pause": 'target = "one"'}
 """The families of lags, with their parameters."""
@@ -84,6 +87,8 @@ WORKS: Final = ("work", "work", "work", "defragment", "defragment", "compact", "
 
 def choose_style(random: Random, main: str) -> Style:
     """Choose the style of a run with this main family."""
+    if main == "lag":
+        return CATCH_UP
     if main in LAGS:
         return LAG if random.random() < LAG_SHARE else MIX
     return STORM if can_storm(main) and random.random() < STORM_SHARE else MIX

@@ -81,10 +81,10 @@ def test_all_workloads_and_faults_have_their_turn():
 
 def test_a_storm_has_many_restarts_and_a_lag_one_long_fault():
     """The lag comes with the shortest log, and with watches that outlast it."""
-    configs = chosen(Hunt("coordinator", ("watch",), ("kill", "partition"), {"backend": "simulated"}), 8)
+    configs = chosen(Hunt("coordinator", ("watch",), ("kill", "partition"), {"backend": "simulated"}), 20)
     storm = plan_run(next(each for each in configs if each.schedule))
     assert (len(storm.steps), families_of(storm)) == (19, ["kill"])
-    lag = next(each for each in configs if "watches" in each.options)
+    lag = next(each for each in configs if each.options.get("watches") == "long")
     (step,) = plan_run(lag).steps
     assert (step.kind, lag.options) == ("partition", {"watches": "long", "entries": "20"})
     assert step.stop_s - step.start_s > lag.time_limit_s / 2
@@ -117,6 +117,14 @@ def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
     monkeypatch.setattr(find_system("memory"), member, value, raising=False)
     with pytest.raises(ContractError, match=member):
         Chooser(Hunt("memory"), Place(1))
+
+
+@pytest.mark.netns
+def test_catch_ups_come_in_storms_on_three_nodes():
+    """The log is short, and watches outlast the pause."""
+    (config,) = chosen(Hunt("coordinator", ("watch",), ("lag",), {"backend": "netns"}), 1)
+    assert (config.nodes, config.options) == (3, {"watches": "long", "entries": "20"})
+    assert [step.kind for step in plan_run(config).steps] == ["lag"] * 19
 
 
 @pytest.mark.netns

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.agent.file_points import site_of
+from kingslayer.clusters.agent.points import Trap
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
@@ -93,3 +94,28 @@ def test_the_report_says_what_happened_where():
         "crash-point killed n1 n2 in fdatasync of member/wal, call 14; "
         "killed n3 in write of db, call 1, after 512 of 900 bytes, during start"
     )
+
+
+def test_a_trap_counts_from_the_first_unusual_site():
+    """Usual sites count again after each new unusual one, so that a sweep reaches the calls between those."""
+    visits = ["log", "db", "new", "log", "log", "new", "rename", "log", "db"]
+
+    def springs_at(nth, site=""):
+        trap = Trap("kill", 0, nth, site, [], ["log", "db"])
+        for at, each in enumerate(visits):
+            trap.note(each)
+            if trap.is_set_at(each) and trap.springs(each):
+                return at
+        return None
+
+    assert [springs_at(nth) for nth in range(1, 7)] == [2, 3, 6, 7, 8, None]
+    assert springs_at(3, "log") == 7
+
+
+@pytest.mark.parametrize("wrong", [{"nodes": ["n1", "n2"]}, {"during": "start"}, {"behind_s": -1}])
+def test_wrong_parameters_of_a_lag_are_refused(wrong):
+    """One running server lags."""
+    right, nodes = {"target": "one", "nodes": ["n1"], "action": "kill"}, ["n1", "n2", "n3"]
+    family("lag").check(right, nodes)
+    with pytest.raises(UsageError, match=next(iter(wrong))):
+        family("lag").check(right | wrong, nodes)

@@ -1,0 +1,153 @@
+"""Lag: a server is paused until it is far behind, and meets a crash point while it catches up.
+
+A catch-up has code that nothing else reaches, such as the installation of a snapshot. Sites are counted from the
+first one that the other servers did not visit while they kept up. The heal restarts the server, whatever the action
+was: only then does it show what it has stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from random import Random
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kingslayer.effects import Effect
+from kingslayer.nemesis.families.crash_point import Action, CrashPoint, CrashPointParams
+from kingslayer.nemesis.families.pause import Pause, PauseParams
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import PAUSE_S
+from kingslayer.nemesis.points import WHY_NOT_IN_ALL, Stage, administer, choose_during, choose_hold_ms, summed
+from kingslayer.nemesis.targets import pick_nodes
+from kingslayer.protocols import Cluster
+
+ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "fail", "delay", "delay", "delay")
+FILL_LOG: Final = "fill-log"
+BEHIND_S_MAX: Final = 600
+PATIENCE_S: Final = 30.0
+"""For the filling of the log, and for the catch-up. A server that never catches up is for the checkers to judge."""
+WORKS_AT_ONCE: Final = 3
+"""So that one request is under way at almost any moment."""
+WITHIN_S_MIN: Final = 2.0
+AFTERWARDS_S: Final = 0.3
+"""The clients of a server that has caught up get this time before the heal."""
+
+
+class LagParams(CrashPointParams, frozen=True, kw_only=True):
+    """Parameters of a lag. The work of `during` is repeated throughout the catch-up.
+
+    Attributes:
+        behind_s: how long the server is paused at least. A system with the action fill-log does that meanwhile.
+    """
+
+    behind_s: float = 1.0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if len(self.nodes) != 1:
+            raise ValueError("one node lags: target is one or leader, and nodes has one name")
+        if self.during == "start":
+            raise ValueError("during cannot be start: the server keeps running")
+        if not 0 <= self.behind_s <= BEHIND_S_MAX:
+            raise ValueError(f"behind_s is 0 to {BEHIND_S_MAX}")
+
+
+def choose(random: Random, nodes: Sequence[str]) -> LagParams:
+    """Choose the server, the action and the call."""
+    target, action = pick_nodes(random, nodes, "one"), random.choice(ACTIONS)
+    during = choose_during(random, {"work": 3, "compact": 1, "defragment": 1, "snapshot": 1})
+    hold_ms, nth = choose_hold_ms(random, action), random.randint(1, 16)
+    return LagParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
+
+
+class Lag(CrashPoint):
+    """A server that is hit while it catches up."""
+
+    def __init__(self, cluster: Cluster, params: LagParams) -> None:
+        super().__init__(cluster, replace(params, within_s=max(params.within_s, WITHIN_S_MIN)))
+        (self._name,), self._behind_s = params.nodes, params.behind_s
+        self._pause = Pause(cluster, PauseParams("one", params.nodes))
+        self._evidence: dict[str, Any] = {}
+
+    async def verify(self) -> dict[str, Any]:
+        return self._evidence | await super().verify()
+
+    async def heal(self) -> dict[str, Any]:
+        await self._disarm()
+        await self._kill([self._name])
+        return await super().heal()
+
+    def _provokes(self) -> bool:
+        return True
+
+    def _must_finish(self, name: str) -> bool:
+        return name not in self.hits or self.hits[name].action == "delay"
+
+    async def _look(self) -> list[Stage]:
+        """Let the server fall behind, and learn which calls the others make meanwhile."""
+        params, loop = self._params, asyncio.get_running_loop()
+        await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
+        await self._points[self._name].watch(params.watched())
+        before = summed(await asyncio.gather(*(each.sites() for each in self._others)))
+        await self._pause.inject()
+        await self._pause.verify()
+        start_s = loop.time()
+        await asyncio.gather(asyncio.sleep(self._behind_s), self._fill_log())
+        self._evidence["paused_s"] = round(loop.time() - start_s, 1)
+        now = summed(await asyncio.gather(*(each.sites() for each in self._others)))
+        usual = tuple(name for name, site in now.items() if name not in before or site.visits > before[name].visits)
+        return [Stage(1.0, params.nth, params.site, after=usual)]
+
+    async def _fill_log(self) -> None:
+        system = self._cluster.system
+        if fill := getattr(system, "actions", {}).get(FILL_LOG):
+            other = next(node for name, node in self._cluster.nodes.items() if name != self._name)
+            with contextlib.suppress(OSError):  # also a timeout: another fault may keep the cluster from working
+                self._evidence |= await asyncio.wait_for(fill(system, other), PATIENCE_S)
+
+    async def _do_work(self, name: str) -> None:
+        """Let the server go on, and ask for the work again and again until it serves."""
+
+        async def repeat() -> None:
+            while self._during != "work":
+                await administer(self._cluster, name, self._during)
+                await asyncio.sleep(PAUSE_S)
+
+        await self._pause.heal()
+        repeating = [asyncio.create_task(repeat()) for _ in range(WORKS_AT_ONCE)]
+        try:
+            await self._until_it_serves()
+        finally:
+            for task in repeating:
+                task.cancel()
+        await asyncio.sleep(AFTERWARDS_S)
+
+    async def _until_it_serves(self) -> None:
+        node = self._cluster.nodes[self._name]
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                while await node.state() != "dead":
+                    with contextlib.suppress(Exception):  # see System.ready
+                        if await self._cluster.system.ready(node):
+                            return
+                    await asyncio.sleep(PAUSE_S)
+
+
+FAMILY = Family(
+    name="lag",
+    summary="pauses one server until it is far behind; a crash point hits its catch-up",
+    params=LagParams,
+    choose=choose,
+    build=Lag,
+    effects=(Effect.PAUSES, Effect.RESTARTS, Effect.COMPACTS, Effect.FAILS_CALLS),
+    holds=("servers",),
+    cluster_wide=True,  # the others must go on
+    nodes_min=3,
+    why_not_in_all=WHY_NOT_IN_ALL,
+    uses=("file_points",),
+    may_use=("disk",),
+    decides=("site", "nth"),
+)
