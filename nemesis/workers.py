@@ -30,8 +30,8 @@ END: Final = "the end of the call"
 LOOKS_MAX: Final = 500
 REACH_MIN_S: Final = 0.25
 STOP_WORKER: Final = "stop-worker"
-GRACE_S: Final = 30.0
-"""How long a worker may take to end after SIGTERM, beyond the time for its job. Kubernetes allows as much."""
+GRACE_S: Final = 90.0
+"""How long a worker may take to end after SIGTERM, beyond the time for its job. systemd allows as much."""
 
 
 class Point(Params, frozen=True):
