@@ -56,6 +56,8 @@ def params_text(fault: FaultWindow) -> str:
         return _hits(params)
     if "request" in params and "call" in params:
         return _trapped(params)
+    if "successor" in params:
+        return _rolled(params)
     head = []
     if "shape" in params:
         head.append(_shape(params))
@@ -98,6 +100,13 @@ def _hits(params: Mapping[str, Any]) -> str:
             alike.setdefault((_DONE.get(str(hit.get("action")), "hit {}"), where), []).append(words.plain(node))
     parts = ["; ".join(f"{done.format(' '.join(nodes))} {where}" for (done, where), nodes in alike.items())]
     parts += [f"during {words.plain(params['during'])}"] if params.get("during", "work") != "work" else []
+    return words.cut(", ".join(filter(None, [*parts, _moment(params), words.plain(params.get("note", ""))])), 300)
+
+
+def _rolled(params: Mapping[str, Any]) -> str:
+    """Return who had which part in a rolling restart: `n2 restarted while n1 stayed behind, then n2 led`."""
+    parts = [f"{words.plain(params['successor'])} restarted while {words.plain(params.get('behind'))} stayed behind"]
+    parts += [f"then {words.plain(params['leader'])} led"] if params.get("leader") else []
     return words.cut(", ".join(filter(None, [*parts, _moment(params), words.plain(params.get("note", ""))])), 300)
 
 

@@ -226,6 +226,9 @@ class Cluster(Protocol):
     async def restart(self, name: str) -> None:
         """Start the server of a node again, with its data."""
 
+    async def why_silent(self, name: str) -> str:
+        """Look once whether a node serves. Return why it does not; empty if it does."""
+
 
 class Fault(Protocol):
     """One fault on a running cluster. The nemesis calls `inject`, `verify`, and later `heal`."""

@@ -1,0 +1,131 @@
+"""Rolling restart: servers restart in an order that lets a follower lead right after it has caught up.
+
+A node that has caught up holds state that took another path than usual: a snapshot, or a part of the leader's log. That
+state matters only when the node leads and passes it on. Random kills rarely get there, because a restart drops it, and
+any other node may win the election.
+
+So a minority stays down and falls behind. The *successor* restarts and catches up. Then the other nodes end, and the
+minority returns. In a cluster of odd size, the successor is now the only running node with all writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from kingslayer.effects import Effect
+from kingslayer.nemesis.family import Family, log_uniform
+from kingslayer.nemesis.measure import require_running, restart_dead, signal_servers, wait_states
+from kingslayer.nemesis.targets import Params
+from kingslayer.protocols import Cluster
+
+NODES_MIN: Final = 3
+GAP_S_MAX: Final = 60.0
+PATIENCE_S: Final = 20.0
+"""How long a step waits for servers to serve. A server that never does is for the checker of recovery."""
+POLL_S: Final = 0.05
+
+
+class RollingRestartParams(Params, frozen=True):
+    """Parameters of a rolling restart.
+
+    Attributes:
+        order: the successor, the minority that falls behind, and then the others. The leader is moved to the end.
+        gap_s: how long clients work between two steps.
+    """
+
+    order: tuple[str, ...]
+    gap_s: float = 0.5
+
+    def __post_init__(self) -> None:
+        if len(set(self.order)) != len(self.order) or len(self.order) < NODES_MIN:
+            raise ValueError(f"order names at least {NODES_MIN} nodes, each once")
+        if not 0 <= self.gap_s <= GAP_S_MAX:
+            raise ValueError(f"gap_s is 0 to {GAP_S_MAX:g}")
+
+    def named(self) -> set[str]:
+        return set(self.order)
+
+
+def choose(random: Random, nodes: Sequence[str]) -> RollingRestartParams:
+    """Choose the order of the nodes, and the gap."""
+    return RollingRestartParams(tuple(random.sample(list(nodes), len(nodes))), log_uniform(random, 0.2, 1, 2))
+
+
+class RollingRestart:
+    """The old leader and some other servers, a minority, are dead until the heal. Every server must run before."""
+
+    def __init__(self, cluster: Cluster, params: RollingRestartParams) -> None:
+        self._cluster = cluster
+        self._params = params
+        self._hit: list[str] = []
+        self._last: Sequence[str] = ()
+        self._late: dict[str, None] = {}
+
+    async def inject(self) -> dict[str, Any]:
+        """Take all steps. Each kill and each start is measured at once.
+
+        Raises:
+            FaultError: a server does not run before, does not end, or cannot be started.
+        """
+        await require_running(self._cluster.nodes, self._params.order)
+        await self._let_serve(self._params.order)
+        leader = await self._cluster.leader()
+        order = sorted(self._params.order, key=lambda name: name == leader)
+        minority = (len(order) - 1) // 2
+        successor, behind, self._last = order[0], order[1 : 1 + minority], order[-minority:]
+
+        # Only one of the minority goes first, so that a larger cluster commits writes while the successor is down.
+        for name in (behind[0], successor):
+            await self._kill([name])
+            await asyncio.sleep(self._params.gap_s)
+        await restart_dead(self._cluster, [successor])
+        await self._let_serve([successor])
+        if behind[1:]:
+            await self._kill(behind[1:])
+            await asyncio.sleep(self._params.gap_s)
+        await self._kill(self._last)
+        await restart_dead(self._cluster, behind)
+        await self._let_serve(order[:-minority])
+
+        found = {"nodes": self._hit, "successor": successor, "behind": behind, "leader": await self._cluster.leader()}
+        return found | ({"note": f"{' '.join(self._late)} did not serve within {PATIENCE_S:g} s"} if self._late else {})
+
+    async def verify(self) -> dict[str, Any]:
+        return {"states": await wait_states(self._cluster.nodes, self._last, {"dead"}, "not dead")}
+
+    async def heal(self) -> dict[str, Any]:
+        return await restart_dead(self._cluster, self._hit)
+
+    async def _kill(self, names: Sequence[str]) -> None:
+        self._hit += names
+        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
+
+    async def _let_serve(self, names: Sequence[str]) -> None:
+        """Wait until these nodes have served, and then for a gap."""
+        waiting = list(names)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                while waiting := [name for name in waiting if await self._cluster.why_silent(name)]:
+                    await asyncio.sleep(POLL_S)
+        self._late |= dict.fromkeys(waiting)
+        await asyncio.sleep(self._params.gap_s)
+
+
+FAMILY = Family(
+    name="rolling-restart",
+    summary="restarts servers in turn, so that a follower that has just caught up leads staler ones",
+    params=RollingRestartParams,
+    choose=choose,
+    build=RollingRestart,
+    effects=(Effect.RESTARTS,),
+    holds=("servers", "links", "access"),  # the servers must be able to catch up, and to say so
+    cluster_wide=True,
+    nodes_min=NODES_MIN,
+    why_not_in_all="one fault takes several starts and elections; ask for it by name",
+)
