@@ -189,6 +189,8 @@ class Chooser:
                 config = _with_file(config, styles.lag_file(main, config.time_limit_s, styles.FAILOVERS), folder)
             elif style is styles.STORM:
                 config = self._with_storm(config, random, main, families, folder)
+            elif style is styles.ROLL:
+                config = replace(config, nemesis=(main,))
             elif style is styles.CATCH_UP:
                 config = self._with_storm(config, random, main, [], folder)
             else:
@@ -251,6 +253,8 @@ def _weight(name: str) -> int:
     """Prefer faults with effects on servers, most of all those during a work: they have many cases to go through."""
     if name == NONE or not family(name).effects:
         return 1
+    if name == styles.ROLLING:
+        return 8  # a run has only two
     return 18 if styles.takes_work(name) else 5 if name in GROUPS["common"] else 2
 
 

@@ -6,6 +6,8 @@
 - A *catch-up*: a storm of the family lag, which needs three nodes, and watches that outlast it.
 - A *failover*: the leader is away until another node has taken over, and then comes back. It is for systems that say
   how long that takes: the faults of the other styles may be too short for them.
+- A *roll*: two rolling restarts. It has five nodes, which commit writes while two are behind, and a low rate, so that
+  nodes catch up from the log. A lag covers snapshots.
 - A *mix*: a few faults of any families.
 """
 
@@ -73,6 +75,12 @@ LAG: Final = Style(
     extremes=OF_SYSTEMS,
 )
 CATCH_UP: Final = Style({**STORM.values, "nodes": (3,)}, STORM.intervals, extremes=(*OF_SYSTEMS, "watches"))
+ROLLING: Final = "rolling-restart"
+ROLL: Final = Style(
+    {"nodes": (5,), "concurrency": (20,), "rate": (30.0, 100.0), "op_timeout": (1.0,), "interval": (8.0,)},
+    intervals=3,
+    varied=(*OF_SYSTEMS, *OF_WORKLOADS),
+)
 STORM_SHARE: Final = 0.8
 LAG_SHARE: Final = 0.3
 """Of the runs whose main family allows that style."""
@@ -89,6 +97,8 @@ def choose_style(random: Random, main: str) -> Style:
     """Choose the style of a run with this main family."""
     if main == "lag":
         return CATCH_UP
+    if main == ROLLING:
+        return ROLL
     if main in LAGS:
         return LAG if random.random() < LAG_SHARE else MIX
     return STORM if can_storm(main) and random.random() < STORM_SHARE else MIX
