@@ -90,6 +90,12 @@ def test_a_storm_has_many_restarts_and_a_lag_one_long_fault():
     assert step.stop_s - step.start_s > lag.time_limit_s / 2
 
 
+def test_a_roll_has_five_nodes_and_time_for_its_faults():
+    """Only then does a cluster commit writes while two nodes are behind."""
+    (config,) = chosen(Hunt("memory", faults=("rolling-restart",)), 1)
+    assert (config.nodes, [step.kind for step in plan_run(config).steps]) == (5, ["rolling-restart"] * 2)
+
+
 @pytest.mark.parametrize(
     ("work", "others"), [("defragment", ()), ("compact", ("disk",)), ("start", ("disk", "function-point"))]
 )

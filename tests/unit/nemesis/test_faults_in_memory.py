@@ -19,6 +19,7 @@ from kingslayer.nemesis.grudge import SHAPES, grudge
 from kingslayer.op import Call
 
 FITTING = [name for name, each in FAMILIES.items() if not each.why_impossible(MemoryBackend(""), Memory())]
+FITTING.remove("rolling-restart")  # it waits between its steps, so its own tests use virtual time
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 PAUSE_N2 = {"kind": "pause", "target": "one", "nodes": ["n2"]}
 KILL_N2 = {"kind": "kill", "target": "one", "nodes": ["n2"]}
