@@ -173,9 +173,13 @@ class Chooser:
         seed = first_seed + number
         random = Random(f"hunt-{seed}")  # noqa: S311 - reproducible, not secret
         bag = [name for name in self.families for _ in range(_weight(name))]
+        bag = [name for name in bag if name != styles.ROLLING or name in self._hunt.faults]
         weighted = [name for name in self.workloads for _ in range(WEIGHTS.get(name, 1))]
         workload = _in_rounds(weighted, f"workloads-{first_seed}", number)
         main = _in_rounds(bag, f"faults-{first_seed}", number)
+        if styles.ROLLING in self.families and number % styles.ROLL_EVERY == styles.ROLL_AT:
+            main, bag = styles.ROLLING, [*bag, styles.ROLLING]
+            workload = random.choice([name for name in self.workloads if name in styles.KEEPING] or [workload])
         for _ in range(DRAWS_MAX):
             failover = styles.failover(random, main, self._hints.failover_s)
             style = failover or (styles.MIX if main == NONE else styles.choose_style(random, main))
@@ -253,8 +257,6 @@ def _weight(name: str) -> int:
     """Prefer faults with effects on servers, most of all those during a work: they have many cases to go through."""
     if name == NONE or not family(name).effects:
         return 1
-    if name == styles.ROLLING:
-        return 8  # a run has only two
     return 18 if styles.takes_work(name) else 5 if name in GROUPS["common"] else 2
 
 

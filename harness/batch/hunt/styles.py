@@ -77,10 +77,15 @@ LAG: Final = Style(
 CATCH_UP: Final = Style({**STORM.values, "nodes": (3,)}, STORM.intervals, extremes=(*OF_SYSTEMS, "watches"))
 ROLLING: Final = "rolling-restart"
 ROLL: Final = Style(
-    {"nodes": (5,), "concurrency": (20,), "rate": (30.0, 100.0), "op_timeout": (1.0,), "interval": (8.0,)},
+    {"nodes": (5,), "concurrency": (20,), "rate": (30.0, 100.0), "op_timeout": (1.0,), "interval": (10.0,)},
     intervals=3,
     varied=(*OF_SYSTEMS, *OF_WORKLOADS),
 )
+ROLL_EVERY: Final = 10
+ROLL_AT: Final = 4
+"""The fifth of every ten runs is a roll. In shuffled rounds of a hundred runs, a short hunt might have none."""
+KEEPING: Final = ("register", "set", "append", "txn-append")
+"""The workloads of a roll. They move on to new keys, so later writes do not hide what a node has missed."""
 STORM_SHARE: Final = 0.8
 LAG_SHARE: Final = 0.3
 """Of the runs whose main family allows that style."""

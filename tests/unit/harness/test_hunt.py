@@ -90,9 +90,12 @@ def test_a_storm_has_many_restarts_and_a_lag_one_long_fault():
     assert step.stop_s - step.start_s > lag.time_limit_s / 2
 
 
-def test_a_roll_has_five_nodes_and_time_for_its_faults():
-    """Only then does a cluster commit writes while two nodes are behind."""
-    (config,) = chosen(Hunt("memory", faults=("rolling-restart",)), 1)
+def test_every_tenth_run_is_a_roll():
+    """It has five nodes, time for its faults, and a workload that keeps what a node has missed."""
+    configs = chosen(Hunt("memory"), 15)
+    assert [at for at, each in enumerate(configs) if "rolling-restart" in families_of(plan_run(each))] == [4, 14]
+    config = configs[4]
+    assert config.workload in styles.KEEPING
     assert (config.nodes, [step.kind for step in plan_run(config).steps]) == (5, ["rolling-restart"] * 2)
 
 
@@ -187,7 +190,7 @@ def test_a_family_that_the_servers_refuse_is_dropped():
     chooser = Chooser(Hunt("memory"), Place(1))
     refused = Outcome(chooser.base, Summary(verdict="error", error="no kill with memory: no"), is_refused=True)
     chooser.learn(refused)
-    assert chooser.families == ["partition", "pause", "none"]
+    assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
     with pytest.raises(UsageError, match="no kill with memory"):
         Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
 
