@@ -76,19 +76,19 @@ class Target(NamedTuple):
 COORDINATOR: Final = Target(
     "coordinator --backend netns --nodes 3 --interval 2",
     30,
-    """Whole runs do not find nine bugs of the [coordinator](coordinator.md). Five have "0 of 5" here. The others,
-`learner-elected`, `commit-on-fewer`, `two-changes-at-once` and `members-not-rolled-back`, need a change of the voters
-during another fault, and kingslayer keeps those apart. `tests/simulation/` shows all nine. With the crash points of
-`--nemesis tests/attacks/voter-dies.toml --rate 50`, 3 of 5 runs find `vote-not-kept`.""",
+    """Whole runs do not find four bugs of the [coordinator](coordinator.md): `vote-forgotten`, `commit-on-fewer`,
+`two-changes-at-once` and `members-not-rolled-back`. `tests/simulation/` shows them. Only [simulated](#simulated) runs
+find `append-truncates`.""",
     {
-        "vote-not-kept": ("register", "power,kill"),
+        "vote-not-kept": ("register", "tests/attacks/voter-dies.toml --rate 50"),
         "vote-forgotten": ("register", "partition,pause"),
-        "votes-counted-by-number": ("register", "partition,packets"),
+        "votes-counted-by-number": ("register", "partition --nodes 5 --rate 50"),
         "vote-by-length": ("register", "tests/attacks/successor-dies.toml --rate 200"),
         "commit-of-old-term": ("register", "partition,kill"),
         "commit-unchecked": ("register", "partition"),
-        "tail-kept": ("append", "partition"),
+        "tail-kept": ("register", "partition --rate 50 --option entries=20"),
         "append-truncates": ("append", "packets,partition"),
+        "learner-elected": ("register", "tests/attacks/joiner-cut-off.toml --nodes 4 --rate 50"),
         "snapshot-without-members": ("membership", "membership,kill --option entries=200"),
         "answer-by-index": ("register", "partition"),
         "ack-before-flush": ("register", "power"),
@@ -114,9 +114,11 @@ during another fault, and kingslayer keeps those apart. `tests/simulation/` show
 SIMULATED: Final = Target(
     "coordinator --backend simulated --nodes 3 --interval 2 --rate 100",
     15,
-    """These bugs need clients and services, so the simulation of Raft alone does not find them.""",
+    """Most of these bugs need clients and services, so the simulation of Raft alone does not find them.""",
     {
         "commit-of-old-term": ("register", "partition,kill"),
+        "tail-kept": ("register", "tests/attacks/old-leader-returns.toml --rate 200 --op-timeout 0.1"),
+        "append-truncates": ("register", "tests/attacks/late-packets.toml"),
         "answer-by-index": ("register", "partition"),
         "damage-taken-for-the-end": ("register", "tests/attacks/damage-after-partition.toml"),
         "snapshot-goes-back": ("register", "tests/attacks/short-stalls.toml --rate 200 --option entries=20"),
