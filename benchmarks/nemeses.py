@@ -128,7 +128,7 @@ async def measure(session: Session, config: RunConfig, faults: str, rounds: int)
     possible = [name for name in possible if not family(name).waits]  # see benchmarks/points.py
     possible = [name for name in possible if not faults or name in faults.split(",")]
     async with session.cluster(config, asyncio.Event(), parts_for(possible)) as cluster:
-        await cluster.boot()
+        await cluster.boot(replaces_nodes=True)
         await cluster.start_clients(CLIENT_PROCESSES, config)
         done = asyncio.Event()
         writing = asyncio.create_task(keep_writing(cluster, done))

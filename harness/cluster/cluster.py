@@ -92,17 +92,22 @@ class Cluster:
         self.nodes = {node.name: node for node in nodes}
         self.parts = parts
 
-    async def boot(self) -> None:
+    async def boot(self, *, replaces_nodes: bool = False) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
 
         Before runs with power failures, everything is flushed to the disks. Otherwise a failure could take the
         cluster's initial membership data. Such a cluster does not start again, and cannot show which writes it loses.
+
+        Args:
+            replaces_nodes: whether faults will do that. A system with this attribute needs other settings then.
 
         Raises:
             ClusterError: the system does not serve in time.
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
         self._first_digests, self.only_leader_is_ready = {}, False
+        if hasattr(self.system, "replaces_nodes"):
+            self.system.replaces_nodes = replaces_nodes
         await asyncio.gather(*(node.wipe() for node in self.nodes.values()))
         try:
             await call(self.system, "boot", list(self.nodes.values()))

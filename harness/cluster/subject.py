@@ -11,6 +11,7 @@ import msgspec
 from kingslayer import nemesis
 from kingslayer.checkers.every_run.recovery import BOUND_S
 from kingslayer.config import RunConfig, RunRecord, Schedule
+from kingslayer.effects import Effect
 from kingslayer.errors import ClusterError, ContractError
 from kingslayer.generator import Generator, clients
 from kingslayer.harness.cluster import aftermath, node_checks, recovery
@@ -88,8 +89,9 @@ class ClusterSubject(Subject):
     async def _boot(self, run: Run) -> None:
         config, folder, warn = self.config, run.folder, run.observer.warn
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
+        effects = {effect for step in self.schedule.steps for effect in nemesis.FAMILIES[step.kind].effects}
         try:
-            await unless(run.stop, self._cluster.boot())
+            await unless(run.stop, self._cluster.boot(replaces_nodes=Effect.REPLACES_NODE in effects))
         except (ClusterError, ContractError):
             await node_checks.fetch_logs(self._cluster, folder, None, warn)
             await node_checks.tell_ends(self._cluster, warn)

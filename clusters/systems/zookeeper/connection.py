@@ -7,7 +7,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
-from kazoo.protocol.serialization import CheckVersion, GetData, Transaction
+from kazoo.protocol.serialization import CheckVersion, GetData, Reconfig, Transaction
 from kazoo.protocol.states import ZnodeStat
 
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE
@@ -94,3 +94,11 @@ class Connection:
         if isinstance(found, BaseException):
             raise Definite(str(found))
         return found[0], found[1]
+
+    async def reconfigure(self, version: int, *, joining: str | None = None, leaving: str | None = None) -> None:
+        """Add the member with the line `joining`, or remove the number `leaving`, if the members have this version.
+
+        Raises:
+            Definite, Indefinite: see Session.call.
+        """
+        await (await self.connected()).call(Reconfig(joining, leaving, None, version))

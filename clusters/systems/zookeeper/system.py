@@ -10,6 +10,7 @@ from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.clusters.systems.zookeeper.install import OLDEST, PROGRAM, VERSIONS, install
+from kingslayer.clusters.systems.zookeeper.member_changes import RECONFIGURABLE, Ensemble, MemberChanges, ensemble_in
 from kingslayer.protocols import Node, NodeDigest, NodeStatus
 
 CLIENT_PORT: Final = 2181
@@ -35,7 +36,7 @@ _ROLES: Final = {"leader": "leader", "follower": "follower", "standalone": "lead
 _NOT_SERVING: Final = "not currently serving"
 
 
-class ZooKeeper(UpgradeSystem):
+class ZooKeeper(MemberChanges, UpgradeSystem):
     """ZooKeeper with short timeouts, and otherwise in its default configuration, with fsync on."""
 
     name = "zookeeper"
@@ -74,9 +75,10 @@ class ZooKeeper(UpgradeSystem):
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. All servers start at once, because they look for each other until a majority is there."""
+        self.nodes = nodes
         self.commands = {node.name: self._command(node) for node in nodes}
-        settings = {"tickTime": TICK_MS, "forceSync": "yes" if self.chosen["fsync"] == "on" else "no", **self.drawn}
-        await asyncio.gather(*(_configure(node, number, nodes, settings) for number, node in enumerate(nodes, 1)))
+        numbers = {node.ip: number for number, node in enumerate(nodes, 1)}
+        await asyncio.gather(*(self.configure(node, numbers) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
         await self.wait(nodes, self.ready, "serve", SERVING_TIMEOUT_S)
 
@@ -134,6 +136,35 @@ class ZooKeeper(UpgradeSystem):
             raise OSError(f"{node.name}: no digest of its tree after transaction {zxid}")
         return NodeDigest(at={"zxid": zxid}, digest=stored[zxid])
 
+    async def ensemble(self, node: Node) -> Ensemble:
+        """See MemberChanges."""
+        return ensemble_in(await _ask(node.ip, "conf"))
+
+    async def configure(self, node: Node, numbers: Mapping[str, int]) -> None:
+        """See MemberChanges."""
+        settings = {"tickTime": TICK_MS, "forceSync": "yes" if self.chosen["fsync"] == "on" else "no", **self.drawn}
+        settings |= RECONFIGURABLE if self.replaces_nodes else {}
+        lines = [
+            *(f"{name}={value}" for name, value in settings.items()),
+            f"minSessionTimeout={2 * TICK_MS}",
+            f"maxSessionTimeout={SESSION_MAX_MS}",
+            f"initLimit={INIT_TICKS}",
+            f"syncLimit={SYNC_TICKS}",
+            f"dataDir={node.folder}/data",
+            f"clientPort={CLIENT_PORT}",
+            f"clientPortAddress={node.ip}",
+            "maxClientCnxns=0",
+            "admin.enableServer=false",
+            f"4lw.commands.whitelist=srvr,hash{',conf' if self.replaces_nodes else ''}",
+            *(self.member_line(ip, number) for ip, number in numbers.items()),
+        ]
+        await write_files(node, {"data/myid": str(numbers[node.ip]), "zoo.cfg": "\n".join([*lines, ""])})
+
+    def member_line(self, ip: str, number: int) -> str:
+        """See MemberChanges. A reconfiguration needs the address for clients, too."""
+        line = f"server.{number}={ip}:{PEER_PORT}:{ELECTION_PORT}"
+        return f"{line};{ip}:{CLIENT_PORT}" if self.replaces_nodes else line
+
     def _command(self, node: Node) -> list[str]:
         properties = {
             "zookeeper.cnxTimeout": ELECTION_CONNECT_MS,
@@ -145,25 +176,6 @@ class ZooKeeper(UpgradeSystem):
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         flags = (f"-D{name}={value}" for name, value in properties.items())
         return [*self.installed.command, *_JVM, *flags, main, f"{node.folder}/zoo.cfg"]
-
-
-async def _configure(node: Node, number: int, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
-    """Write a server's number and configuration."""
-    lines = [
-        *(f"{name}={value}" for name, value in settings.items()),
-        f"minSessionTimeout={2 * TICK_MS}",
-        f"maxSessionTimeout={SESSION_MAX_MS}",
-        f"initLimit={INIT_TICKS}",
-        f"syncLimit={SYNC_TICKS}",
-        f"dataDir={node.folder}/data",
-        f"clientPort={CLIENT_PORT}",
-        f"clientPortAddress={node.ip}",
-        "maxClientCnxns=0",
-        "admin.enableServer=false",
-        "4lw.commands.whitelist=srvr,hash",
-        *(f"server.{other}={peer.ip}:{PEER_PORT}:{ELECTION_PORT}" for other, peer in enumerate(nodes, 1)),
-    ]
-    await write_files(node, {"data/myid": str(number), "zoo.cfg": "\n".join([*lines, ""])})
 
 
 async def _ask(ip: str, word: str) -> str:
