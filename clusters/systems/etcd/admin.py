@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from base64 import b64decode
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, Protocol
 
 import msgspec
 
 from kingslayer.errors import OpError
-from kingslayer.protocols import Node
-
-if TYPE_CHECKING:
-    from kingslayer.clusters.systems.etcd.system import Etcd
+from kingslayer.protocols import FacetFactory, Node
 
 _ANY_KEY: Final = "AA=="
 ENTRIES_UNDER_WAY: Final = 600
@@ -21,6 +19,19 @@ ENTRIES_UNDER_WAY: Final = 600
 FILL_MAX: Final = 7000
 FILL_AT_ONCE: Final = 50
 FILL_TIMEOUT_S: Final = 2.0
+
+
+class Etcd(Protocol):
+    """What the actions need of the system; system.py describes it."""
+
+    nodes: Sequence[Node]
+    facets: dict[str, FacetFactory]
+
+    def entries_kept(self) -> int:
+        """Return the length of the log."""
+
+    async def post(self, node: Node, path: str, fields: Mapping[str, Any]) -> bytes:
+        """Return the gateway's reply."""
 
 
 async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
