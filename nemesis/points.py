@@ -46,6 +46,7 @@ OTHERS_S: Final = 0.25
 """When one node is hit, the others have so long to reach their point."""
 DONE_LOOKS: Final = 750
 """A hold and the death of a busy server may take 15 s."""
+START_LOOKS: Final = 500
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
 """With their weights in a plan."""
@@ -236,11 +237,13 @@ class AtPoint:
         loop, params = asyncio.get_running_loop(), self._params
         if self._during == "start":
             await self._kill(params.nodes)
-        start_s = loop.time()
+        visits, start_s = await self._visits() if self._during == "start" else 0, None
         for stage in planned:
             arms = (points.arm(self._action, params.hold_ms, *stage[1:]) for points in self._points.values())
             await every(arms, "arming of points")
-            self._begin_work()
+            if start_s is None:
+                await self._begin_work(visits)
+                start_s = loop.time()
             while not await self._gather() and loop.time() < start_s + stage.until * params.within_s:
                 await asyncio.sleep(PAUSE_S)
             if self.hits:
@@ -250,9 +253,18 @@ class AtPoint:
             await asyncio.sleep(PAUSE_S)
         await self._disarm()
 
-    def _begin_work(self) -> None:
-        if not self._work and self._provokes():
+    async def _visits(self) -> int:
+        found = await asyncio.gather(*(points.sites() for points in self._points.values()))
+        return sum(site.visits for sites in found for site in sites.values())
+
+    async def _begin_work(self, visits: int) -> None:
+        """Begin the work. A start has begun with its first visit to a site, for which Java may need seconds."""
+        if self._provokes():
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
+        for _ in range(START_LOOKS if self._during == "start" else 0):
+            if await self._visits() > visits:
+                return
+            await asyncio.sleep(PAUSE_S)
 
     async def _do_work(self, name: str) -> None:
         if self._during == "start":

@@ -1,8 +1,8 @@
 """Lag: a server is paused until it is far behind, and meets a crash point while it catches up.
 
 A catch-up has code that nothing else reaches, such as the installation of a snapshot. Sites are counted from the
-first one that the other servers did not visit while they kept up. The heal restarts the server, whatever the action
-was: only then does it show what it has stored.
+first one that the other servers did not visit while they kept up; without one, any site is hit in the end. The heal
+restarts the server, whatever the action was: only then does it show what it has stored.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PATIENCE_S: Final = 30.0
 """For the filling of the log, and for the catch-up. A server that never catches up is for the checkers to judge."""
 WORKS_AT_ONCE: Final = 3
 """So that one request is under way at almost any moment."""
-WITHIN_S_MIN: Final = 2.0
+WITHIN_S_MIN: Final = 3.0
 AFTERWARDS_S: Final = 0.3
 """The clients of a server that has caught up get this time before the heal."""
 
@@ -99,7 +99,7 @@ class Lag(CrashPoint):
         self._evidence["paused_s"] = round(loop.time() - start_s, 1)
         now = summed(await asyncio.gather(*(each.sites() for each in self._others)))
         usual = tuple(name for name, site in now.items() if name not in before or site.visits > before[name].visits)
-        return [Stage(1.0, params.nth, params.site, after=usual)]
+        return [Stage(0.75, params.nth, params.site, after=usual), Stage(1.0, site=params.site)]
 
     async def _fill_log(self) -> None:
         system = self._cluster.system

@@ -49,3 +49,15 @@ def test_slow_watches_get_every_change(tmp_path):
     history = latest(tmp_path).history()
     slow = [each for each in history.operations(("watch",)) if each.answer and "stall_s" in each.invocation.value]
     assert max(len(each.answer.value["changes"]) for each in slow) > 100
+
+
+@pytest.mark.parametrize(
+    ("system", "kind", "params"),
+    [("coordinator", "lag", {}), ("zookeeper", "crash-point", {"during": "start", "within_s": 0.2})],
+)
+def test_a_point_is_reached_where_its_work_shows_late_or_not_at_all(tmp_path, system, kind, params):
+    """The coordinator catches up with its usual calls, and Java starts slowly."""
+    params = {"target": "one", "nodes": ["n2"], "action": "kill"} | params
+    faults = scheduled(tmp_path, {"kind": kind, "start_s": 1, "stop_s": 2, "params": params})
+    judged(tmp_path, system, *SMALL[:8], *faults, limit_s=8, shows=verified(1))
+    assert latest(tmp_path).history().faults[0].params["hits"]
