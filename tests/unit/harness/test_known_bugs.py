@@ -40,7 +40,7 @@ def test_the_rows_name_what_exists():
         fits = row.fits
         assert fits != Fits()
         assert {*fits.kinds} <= kinds
-        assert {*fits.workloads} <= {*workloads.WORKLOADS}
+        assert {*fits.workloads} <= {*workloads.WORKLOADS, *workloads.ON_REQUEST}
         assert all(map(re.compile, (fits.says, fits.without, fits.log, fits.no_log, *fits.after)))
         assert row.name.rpartition("-")[2] in page
 
