@@ -84,6 +84,11 @@ class Family:
         return "within_s" in self.params.__struct_fields__
 
     @property
+    def has_steps(self) -> bool:
+        """Whether its faults disturb the cluster for seconds before they can be verified."""
+        return self.cluster_wide and Effect.RESTARTS in self.effects and not self.needs
+
+    @property
     def needs_next_version(self) -> bool:
         """Whether the system's next version must be installed before the machines start."""
         return self.needs is HasUpgrades

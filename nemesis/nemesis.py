@@ -88,8 +88,8 @@ class Nemesis:
         return [Call(HEAL, number, {"kind": self._active[number].family.name}) for number in reversed(self._active)]
 
     def verified(self) -> list[str]:
-        """Return the families of the active faults that were verified."""
-        return [each.family.name for each in self._active.values() if each.verified]
+        """Return the families of the active faults that were verified, or that restart servers in many steps."""
+        return [each.family.name for each in self._active.values() if each.verified or each.family.has_steps]
 
     def followed(self, schedule: Schedule) -> Schedule:
         """Return a schedule with the parameters that its faults have decided, so that a replay does the same."""

@@ -186,6 +186,7 @@ class AtPoint:
         if self.hits:
             return decided | {"site": next(iter(self.hits.values())).site}
         what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
+        what += " with a write that can be torn" if self._action == "tear" else ""
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
         if not self._provokes():
             raise Definite(missed)

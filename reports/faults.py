@@ -99,6 +99,8 @@ def _hits(params: Mapping[str, Any]) -> str:
             where += f", after {' of '.join(map(words.plain, torn))} bytes" if isinstance(torn, list | tuple) else ""
             alike.setdefault((_DONE.get(str(hit.get("action")), "hit {}"), where), []).append(words.plain(node))
     parts = ["; ".join(f"{done.format(' '.join(nodes))} {where}" for (done, where), nodes in alike.items())]
+    if isinstance(evidence := params.get("evidence"), Mapping) and "paused_s" in evidence:
+        parts.append(f"after a pause of {words.plain(evidence['paused_s'])} s")
     parts += [f"during {words.plain(params['during'])}"] if params.get("during", "work") != "work" else []
     return words.cut(", ".join(filter(None, [*parts, _moment(params), words.plain(params.get("note", ""))])), 300)
 

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kingslayer.config import Schedule
 from kingslayer.errors import ContractError, HarnessError
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.run import store as files
@@ -21,6 +22,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_stall
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
+from kingslayer.nemesis import family
 from kingslayer.nemesis.points import summed
 from kingslayer.op import CONDITION, DIGEST, ENDED, LOG
 from kingslayer.protocols import HasLogPatterns, Node, NodeDigest
@@ -114,6 +116,15 @@ async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -
         return None
     recorder.record(process, "ok", DIGEST, name, None, {"at": digest.at, "digest": digest.digest})
     return digest
+
+
+async def warn_of_unseen_sites(cluster: Cluster, schedule: Schedule, warn: Callable[[str], None]) -> None:
+    """Name each pattern of crash points that fits no call of the boot. It is no error: a rare site may come later."""
+    steps = (step for step in schedule.steps if "file_points" in family(step.kind).uses)
+    if patterns := sorted({step.params.get("pattern", "") for step in steps} - {""}):
+        sites = summed([await node.file_points.sites() for node in cluster.nodes.values()])
+        for pattern in (each for each in patterns if not any(re.search(each, site) for site in sites)):
+            warn(f"no site matches {pattern!r} so far; the servers have visited: {', '.join(sites) or 'none'}")
 
 
 async def store_sites(cluster: Cluster, folder: RunFolder) -> None:

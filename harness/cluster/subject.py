@@ -66,6 +66,7 @@ class ClusterSubject(Subject):
         cluster, system = self._cluster, self._cluster.system
         await self._boot(run)
         await check_servers(self.schedule, cluster)
+        await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self._watcher = nemesis.MomentWatcher(cluster.nodes, system.logs)
         self._faults = nemesis.Nemesis(cluster, self._watcher) if self.schedule.steps else None
         if settings := getattr(system, "drawn", {}):

@@ -266,8 +266,12 @@ def _growth(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected."""
-    return [f"fault {missed.fault} ({missed.kind}) was not injected: {missed.why}" for missed in history.missed]
+    """Return a remark for each planned fault that was not injected, or did its work without reaching its point."""
+    pointless = [each for each in history.faults if each.params.get("hits") == {}]
+    return [
+        *(f"fault {missed.fault} ({missed.kind}) was not injected: {missed.why}" for missed in history.missed),
+        *(f"fault {each.fault} ({each.kind}) did not strike: {each.params.get('note')}" for each in pointless),
+    ]
 
 
 def _cut_off(history: History) -> list[str]:

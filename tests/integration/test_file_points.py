@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,7 @@ import pytest
 from kingslayer.errors import ClusterError
 from kingslayer.parts import Hit
 from kingslayer.protocols import Backend, Node
-from tests.integration.judged import judged
+from tests.integration.judged import COMMAND, judged
 from tests.integration.waiting import until
 
 WRITER = """
@@ -124,3 +125,13 @@ def test_a_run_stores_the_site_that_it_hit(tmp_path: Path) -> None:
     }
     assert json.loads((stored / "sites.json").read_text())[site]["hits"] == 1
     assert f"n1 in {site}, call 1" in (stored / "report.html").read_text()
+
+
+@pytest.mark.netns
+@pytest.mark.long
+def test_a_pattern_that_fits_no_site_is_named_before_the_clients_begin(tmp_path: Path) -> None:
+    """The line lists the sites. If none fits until the end, the run is no evidence."""
+    words = "run coordinator --nodes 1 --backend netns --rate 50 --time-limit 4 --nemesis crash-point --points nothing"
+    done = subprocess.run([COMMAND, *words.split()], cwd=tmp_path, capture_output=True, text=True)
+    before = done.stderr.partition("running ")[0]
+    assert (done.returncode, "no site matches 'nothing' so far" in before, "of data/log" in before) == (4, True, True)

@@ -126,7 +126,7 @@ def shrink(
         shrinker = Shrinker(case, trials.sample, lambda: time.monotonic() < end_s, tell)
         try:
             case = shrinker.shrink(anomaly_s)
-            tell("measuring the rate with new runs")
+            tell(f"measuring the rate with {FINAL_RUNS} new runs of {case.config.time_limit_s:g} s, {jobs} at a time")
             rate = trials.measure(case)
             rates.append(f"It appeared in {rate} runs with: {case}.")
             if not rate.runs:

@@ -275,6 +275,14 @@ def test_a_run_in_which_no_point_was_reached_is_no_evidence() -> None:
     assert (summary.verdict, summary.error.partition(";")[0]) == ("error", "no fault reached its point")
 
 
+def test_a_fault_that_did_its_work_without_a_hit_is_a_remark() -> None:
+    """It counts as verified, so a reader must be told what it lacks."""
+    events, value = list(history().events), {"kind": "lag", "hits": {}, "note": "n1 did not reach a site"}
+    for kind in ("invoke", "ok"):
+        events.append(Op(len(events), len(events), NEMESIS, kind, "inject", key=0, value=value))
+    assert "fault 0 (lag) did not strike: n1 did not reach a site" in judge(History(events), [VALID]).reasons
+
+
 def test_a_fault_that_did_not_come_is_a_remark() -> None:
     """It makes a run neither an error nor does it count as a fault; a reader is told why it did not come."""
     events = list(history().events)

@@ -94,6 +94,8 @@ def test_the_report_says_what_happened_where():
         "crash-point killed n1 n2 in fdatasync of member/wal, call 14; "
         "killed n3 in write of db, call 1, after 512 of 900 bytes, during start"
     )
+    params = {"hits": {"n1": flush}, "evidence": {"paused_s": 7.5}}
+    assert fault_text(FaultWindow(0, "lag", params, 0)).endswith("member/wal, after a pause of 7.5 s")
 
 
 def test_a_trap_counts_from_the_first_unusual_site():
