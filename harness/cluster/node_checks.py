@@ -22,7 +22,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_stall
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
-from kingslayer.nemesis import family
+from kingslayer.nemesis.families import family
 from kingslayer.nemesis.points import summed
 from kingslayer.op import CONDITION, DIGEST, ENDED, LOG
 from kingslayer.protocols import HasLogPatterns, Node, NodeDigest
