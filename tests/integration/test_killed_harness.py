@@ -91,8 +91,11 @@ def test_every_kind_of_fault_is_tried() -> None:
 
 
 def is_shown(sign: str, run: subprocess.Popen[bytes]) -> bool:
-    """Say whether the status of a process of a run matches."""
-    for pid in descendants(run.pid, parents()):
+    """Say whether the status of a process of a run matches. Those in containers are not its descendants."""
+    pids = [*map(str, descendants(run.pid, parents()))]
+    for name in (each.removeprefix("container ") for run_id in known_runs() for each in containers(run_id)):
+        pids += subprocess.run(["docker", "top", name, "-o", "pid"], capture_output=True, text=True).stdout.split()
+    for pid in pids:
         with suppress(OSError):
             if re.search(sign, Path(f"/proc/{pid}/status").read_text()):
                 return True
