@@ -1,0 +1,76 @@
+"""A member of etcd that loses power right after it has installed a snapshot serves old data as linearizable.
+
+Run as root:  unshare -mn python confirm_lost_snapshot.py power|kill ETCD
+
+The third member has a file system of its own, which is shut down without writing its journal.
+"""
+
+import fcntl
+import os
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from confirm_two_snapshots import IPS, SHORT_LOG, ask, put
+
+EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+
+
+def run(*words):
+    subprocess.run(words, check=True)
+
+
+def revision(ip):
+    while not (answer := ask(ip, "kv/range", key="YQ==")):
+        pass
+    return answer["kvs"][0]["mod_revision"] if "kvs" in answer else "none"
+
+
+def main(how, etcd):
+    with ExitStack() as stack:
+        folder, first, third = Path(stack.enter_context(tempfile.TemporaryDirectory())), IPS[0], IPS[2]
+        image, home, log = folder / "image", folder / third, stack.enter_context((folder / "log").open("ab"))
+
+        def start(ip):
+            flags = [f"--name={ip}", f"--data-dir={folder}/{ip}/data", *SHORT_LOG]
+            flags += [f"--{name}-client-urls=http://{ip}:23790" for name in ("listen", "advertise")]
+            flags += [f"--{name}-peer-urls=http://{ip}:23800" for name in ("listen", "initial-advertise")]
+            flags += ["--initial-cluster=" + ",".join(f"{each}=http://{each}:23800" for each in IPS)]
+            server = stack.enter_context(subprocess.Popen([etcd, *flags], stderr=log))
+            stack.callback(server.kill)
+            return server
+
+        home.mkdir()
+        run("ip", "link", "set", "lo", "up")
+        run("mkfs.ext4", "-q", image, "500M")
+        run("mount", "-o", "loop", image, home)
+        stack.callback(run, "umount", home)
+        *_, server = map(start, IPS)
+        while not put(third):
+            pass
+        server.kill()
+        server.wait()
+        for _ in range(50):
+            put(first)
+        run("sync", "-f", home)
+        server = start(third)
+        while b"closed old backend file" not in (folder / "log").read_bytes():
+            time.sleep(0.01)
+        server.kill()
+        server.wait()
+        if how == "power":
+            descriptor = os.open(home, os.O_RDONLY)
+            fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+            os.close(descriptor)
+            run("umount", home)
+            run("mount", "-o", "loop", image, home)
+        start(third)
+        print("linearizable reads of one key give the revisions", *map(revision, IPS))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
