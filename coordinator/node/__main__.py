@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
-from typing import Final
+from typing import Any, Final
 
 from kingslayer.coordinator.bugs import BUGS, Bug
 from kingslayer.coordinator.node.disk import DamagedError, WrongFileError, owner
@@ -63,6 +63,7 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
     """
     arguments = _arguments(words, environment)
     code, why = 0, "ended, as it was told to"
+    asyncio.get_running_loop().set_exception_handler(partial(_unhandled, log))
     try:
         await _serve(arguments, partial(_line, log))
     except DamagedError as error:
@@ -82,8 +83,23 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
         why = "this node was removed from the cluster; to come back, delete its folder and use --join"
     except OSError as error:
         code, why = CANNOT_RUN, f"cannot go on: {error}"
+    except Exception as error:
+        _unexpected(log, error)
+        raise
     _line(log, why)
     return code
+
+
+def _unhandled(log: Log, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an error of a task or a callback, after which the node goes on."""
+    if isinstance(error := context.get("exception"), Exception):
+        _unexpected(log, error)
+    loop.default_exception_handler(context)
+
+
+def _unexpected(log: Log, error: Exception) -> None:
+    """Name a mistake of the node. A traceback alone is none: SIGINT makes Python print all sorts while it starts."""
+    _line(log, f"unexpected error: {type(error).__name__}: {error}")
 
 
 def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse.Namespace:

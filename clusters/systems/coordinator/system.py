@@ -27,8 +27,6 @@ HEALTHY_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 0.5
 JOIN_TRIES: Final = 5
 
-_AT_START: Final = "module 'posix' has no attribute '__all__'"
-"""Python handles this itself while it starts, and prints it if SIGINT comes just then."""
 _NO_MEMORY: Final = "MemoryError|can't start new thread|Cannot allocate memory|failed to map segment"
 """How Python says that it got no memory. The fault `process` causes that on purpose, and a node may end then."""
 
@@ -87,7 +85,7 @@ class Coordinator(MemberSystem):
     port = CLIENT_PORT
     backends = ("docker", "netns", "simulated")
     log_patterns: ClassVar = {
-        "unexpected error": rf"^(?!.*({_NO_MEMORY}|{_AT_START}))[\w.]*(Error|Exception)\b",  # ends a traceback
+        "unexpected error": f" unexpected error: (?!.*({_NO_MEMORY}))",
         "corruption": " damaged data: ",
         "divergence": " wrong state: ",
     }

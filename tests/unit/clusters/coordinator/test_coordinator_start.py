@@ -164,9 +164,3 @@ def test_nodes_run_from_files_that_everybody_can_read(monkeypatch: pytest.Monkey
         text=True,
     )
     assert "--members" in done.stdout, done.stderr
-
-
-@pytest.mark.parametrize(("line", "is_found"), [("KeyError: 3", True), ("MemoryError", False)])
-def test_a_lack_of_memory_is_no_error_of_the_node(line: str, is_found: bool) -> None:
-    """A fault can leave a node without memory. What ends it then is not its own fault."""
-    assert bool(re.search(Coordinator.log_patterns["unexpected error"], line, re.MULTILINE)) is is_found
