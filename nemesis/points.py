@@ -121,15 +121,18 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
     for sites in found:
         for name, site in sites.items():
             old = total.get(name, Site(0, 0, 0))
-            total[name] = Site(old.visits + site.visits, old.recent + site.recent, old.hits + site.hits)
+            total[name] = Site(
+                old.visits + site.visits, old.recent + site.recent, old.hits + site.hits, old.actions | site.actions
+            )
     return dict(sorted(total.items(), key=lambda item: (item[1].visits, item[0])))
 
 
-def stages(sites: Mapping[str, Site], nth: int, salt: str) -> list[Stage]:
+def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
     """Return what a fault waits for, one after the other.
 
     Args:
         sites: those that it may hit, as far as they are known. Sites that nobody has seen yet are rare.
+        action: of the fault. A rare site gets each action once at its first chance, and then waits for its turn.
         nth: which visit to a steady site is held. At a rare site it is the first.
         salt: decides between sites that are equally rare.
     """
@@ -137,9 +140,8 @@ def stages(sites: Mapping[str, Site], nth: int, salt: str) -> list[Stage]:
     steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent  # it may still be starting
     order = sorted(steady, key=lambda name: (sites[name].hits, sites[name].visits, zlib.crc32((name + salt).encode())))
     least = sites[order[0]].hits if order else 0
-    rare = Stage(
-        0.4, but=tuple(name for name in sites if name in steady or name in frequent or sites[name].hits > least)
-    )
+    waiting = {name for name, site in sites.items() if site.hits > least and action in site.actions}
+    rare = Stage(0.4, but=tuple(name for name in sites if name in steady or name in frequent or name in waiting))
     chosen = [Stage(0.8, min(nth, steady[name]), name) for name in order[:1]]
     return [rare, *chosen, Stage(1.0)]
 
@@ -224,9 +226,9 @@ class AtPoint:
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
         watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
         others = await asyncio.gather(*(points.sites() for points in self._others))
-        earlier = ({name: Site(site.visits, 0, site.hits) for name, site in each.items()} for each in others)
+        earlier = ({name: msgspec.structs.replace(site, recent=0) for name, site in each.items()} for each in others)
         sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
-        rare, *later = stages(sites, self._nth, f"{params.hold_ms}")
+        rare, *later = stages(sites, self._action, self._nth, f"{params.hold_ms}")
         if self._during == "start":  # steady sites do other work then
             rare = rare._replace(nth=params.nth, but=())
         elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth

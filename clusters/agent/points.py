@@ -55,7 +55,7 @@ class Points(Part):
         super().__init__(machine)
         self.visits: Counter[str] = Counter()
         self.recent: Counter[str] = Counter()
-        self.hits: Counter[str] = Counter()
+        self.hits: dict[str, list[str]] = {}  # by site, the action of each
         self.pattern = re.compile("")
         self.trap: Trap | None = None
         self.hit: dict[str, Any] | None = None
@@ -66,11 +66,12 @@ class Points(Part):
         self.pattern, self.hit = re.compile(pattern), None
         self.recent.clear()
 
-    def do_sites(self) -> dict[str, dict[str, int]]:
-        return {
-            site: {"visits": count, "recent": self.recent[site], "hits": self.hits[site]}
-            for site, count in self.visits.items()
-        }
+    def do_sites(self) -> dict[str, dict[str, Any]]:
+        return {site: self._site(site) for site in self.visits}
+
+    def _site(self, site: str) -> dict[str, Any]:
+        actions = self.hits.get(site, [])
+        return {"visits": self.visits[site], "recent": self.recent[site], "hits": len(actions), "actions": actions}
 
     def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
         if self.hit is None:
@@ -90,7 +91,7 @@ class Points(Part):
             return
         trap.note(site)
         if trap.is_set_at(site) and self.pattern.search(site) and self.fits(trap.action) and trap.springs(site):
-            self.hits[site] += 1
+            self.hits.setdefault(site, []).append(trap.action)
             self.trap, self.hit = None, {"site": site, "nth": trap.visits[site], "action": trap.action}
             self.thread, self.since_s = thread, time.monotonic()
             self.due_s = self.since_s + trap.hold_ms / 1000

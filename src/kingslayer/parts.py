@@ -323,11 +323,13 @@ class Site(msgspec.Struct, frozen=True):
         visits: since the node was wiped.
         recent: since the last `watch`.
         hits: how many of the visits were held.
+        actions: for which they were held.
     """
 
     visits: int
     recent: int
     hits: int
+    actions: frozenset[str] = frozenset()
 
 
 class Hit(msgspec.Struct, frozen=True, omit_defaults=True):

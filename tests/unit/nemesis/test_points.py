@@ -41,15 +41,16 @@ def test_rare_sites_come_first_and_steady_ones_in_turn():
     """A fault waits for a rare site that has not had its turn, then for the least hit and rarest steady one."""
     sites = {
         "rare": Site(2, 0, 0),
-        "rare, and hit": Site(2, 0, 1),
+        "rare, and hit": Site(2, 0, 1, frozenset({"kill"})),
+        "rare, and hit in another way": Site(2, 0, 1, frozenset({"delay"})),
         "often": Site(900, 90, 0),
         "seldom": Site(30, 3, 0),
         "seldom, and hit": Site(20, 2, 1),
     }
-    rare, steady, last = stages(sites, 8, "")
-    assert sites.keys() - set(rare.but) == {"rare"}
+    rare, steady, last = stages(sites, "kill", 8, "")
+    assert sites.keys() - set(rare.but) == {"rare", "rare, and hit in another way"}
     assert (steady.site, steady.nth, last) == ("seldom", 3, Stage(1.0))
-    rare, steady, _ = stages({"rare": Site(2, 0, 0), "often, but not now": Site(900, 0, 0)}, 8, "")
+    rare, steady, _ = stages({"rare": Site(2, 0, 0), "often, but not now": Site(900, 0, 0)}, "kill", 8, "")
     assert (rare.but, steady.site, steady.nth) == (("often, but not now",), "often, but not now", 8)
 
 
