@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, TypeVar
 
@@ -41,8 +42,10 @@ TASKS_MAX: Final = 3.0
 LONGER_MAX: Final = 3.0
 """How many times as long to wait at most because of that."""
 
-LOG_BYTES: Final = 2000
+LOG_BYTES: Final = 8000
 LOG_LINES: Final = 5
+FRAME: Final = re.compile(r"at \S+\(.*\)|\.\.\. \d+ (more|common frames omitted)")
+"""A line of Java's stack traces. Those stand behind the message, and would be all that is told."""
 NO_COMMAND: Final = 127
 """The exit code of a shell that does not know a command."""
 
@@ -196,7 +199,7 @@ class _Watch:
             for log in self._cluster.system.logs:
                 data = await _answer(self._node.read(log, tail_bytes=LOG_BYTES))
                 lines = [line.strip() for line in data.decode(errors="replace").splitlines()]
-                if told := [line for line in lines if any(map(str.isalnum, line))]:
+                if told := [line for line in lines if any(map(str.isalnum, line)) and not FRAME.match(line)]:
                     return tuple(told[-LOG_LINES:])
         return ()
 

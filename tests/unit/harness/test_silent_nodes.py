@@ -76,6 +76,20 @@ def test_a_silent_node_is_described() -> None:
     assert said == ["  n2 did not serve yet: waiting for up to 30 s, longer if the machine is busy"]
 
 
+def test_the_log_of_a_java_server_is_told_without_its_stack(monkeypatch):
+    """The message that names the cause stands above dozens of frames."""
+    frames = "\tat org.example.Log.read(Log.java:7) ~[log.jar:1]\n" * 60
+
+    async def read(*_, tail_bytes):
+        return f"java.io.IOException: a hole\n{frames}\t... 12 more\nExiting with code 1\n".encode()[-tail_bytes:]
+
+    async def hang_and_log(cluster):
+        await hang(cluster)
+        monkeypatch.setattr(MemoryNode, "read", read)
+
+    assert wait(Memory(), hang_and_log)[0]["n2"].log == ("java.io.IOException: a hole", "Exiting with code 1")
+
+
 class Crashing(Memory):
     """A system whose servers end at once when they are started a second time."""
 
