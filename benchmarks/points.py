@@ -3,8 +3,9 @@
     python -m benchmarks.points [NODES]
 
 etcd in network namespaces serves the default load of a run: 20 clients, 500 operations a second, half of them writes.
-For crash-point, the agent sees every call. For function-point, it traces every second period of 1.5 s, with a
-breakpoint in each of etcd's functions. Nothing is hit. The figures are medians of rounds that take turns.
+For crash-point, the agent sees every call, and a point is armed that never comes. For function-point, it traces
+every second period of 1.5 s, with a breakpoint in each of etcd's functions. Nothing is hit. The figures are medians of
+rounds that take turns.
 """
 
 from __future__ import annotations
@@ -71,6 +72,8 @@ async def cost_us(session: Session, config: RunConfig, parts: list[str], operati
         await cluster.boot()
         for node in cluster.nodes.values() if "function_points" in parts else ():
             await node.function_points.count("")  # reads the table of functions, as a run does before its clients
+        for node in cluster.nodes.values() if "file_points" in parts else ():
+            await node.file_points.arm("kill", 0, 1, "unlink of nothing", [], [])
         before = used_s()
         tracing = asyncio.create_task(trace(cluster) if "function_points" in parts else asyncio.sleep(0))
         await asyncio.gather(*(client(cluster, number, operations // CLIENTS) for number in range(CLIENTS)))
@@ -79,7 +82,7 @@ async def cost_us(session: Session, config: RunConfig, parts: list[str], operati
         return servers, agents
 
 
-def main(nodes: int = 3, rounds: int = 3, operations: int = 4500) -> None:
+def main(nodes: int = 3, rounds: int = 5, operations: int = 4500) -> None:
     """Print the figures. Entering the namespace cuts this process off from the network."""
     config = RunConfig(system="etcd", backend="netns", nodes=nodes)
     session = Session.open(config, Quiet())

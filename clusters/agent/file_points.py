@@ -58,6 +58,8 @@ class FilePoints(Points):
         except OSError:  # the call will fail by itself, or its thread has ended
             return False
         if path[0] != "/":
+            if call.name in BY_DESCRIPTOR:
+                call.listener.connections.note(call.thread, call.arguments[0], path, time.monotonic())
             return False
         site = site_of(CALLS[call.name], path, self.folder)
         if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):

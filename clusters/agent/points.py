@@ -53,8 +53,8 @@ class Points(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self.visits: Counter[str] = Counter()
-        self.recent: Counter[str] = Counter()
+        self.visits: dict[str, int] = {}
+        self.earlier: dict[str, int] = {}  # the visits before the last `watch`
         self.hits: dict[str, list[str]] = {}  # by site, the action of each
         self.pattern = re.compile("")
         self.trap: Trap | None = None
@@ -64,14 +64,19 @@ class Points(Part):
 
     def do_watch(self, pattern: str) -> None:
         self.pattern, self.hit = re.compile(pattern), None
-        self.recent.clear()
+        self.earlier = self.visits.copy()
 
     def do_sites(self) -> dict[str, dict[str, Any]]:
         return {site: self._site(site) for site in self.visits}
 
     def _site(self, site: str) -> dict[str, Any]:
-        actions = self.hits.get(site, [])
-        return {"visits": self.visits[site], "recent": self.recent[site], "hits": len(actions), "actions": actions}
+        visits, actions = self.visits[site], self.hits.get(site, [])
+        return {
+            "visits": visits,
+            "recent": visits - self.earlier.get(site, 0),
+            "hits": len(actions),
+            "actions": actions,
+        }
 
     def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
         if self.hit is None:
@@ -85,8 +90,7 @@ class Points(Part):
 
     def visit(self, site: str, thread: int) -> None:
         """Count a visit to a site. If it is to be held, `self.thread` is its thread afterwards."""
-        self.visits[site] += 1
-        self.recent[site] += 1
+        self.visits[site] = self.visits.get(site, 0) + 1
         if (trap := self.trap) is None:
             return
         trap.note(site)
@@ -141,7 +145,7 @@ class Points(Part):
 
     def heal(self) -> None:
         self.trap, self.hit, self.thread, self.dying = None, None, 0, set()
-        for counts in (self.visits, self.recent, self.hits):
+        for counts in (self.visits, self.earlier, self.hits):
             counts.clear()
 
     def condition(self) -> dict[str, list[str]]:

@@ -18,8 +18,9 @@ import signal
 import socket
 import struct
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
+from kingslayer.clusters.agent.connections import Connections
 from kingslayer.clusters.agent.processes import LIBC, Refused
 from kingslayer.clusters.agent.rights import spawn
 
@@ -36,12 +37,15 @@ NUMBERS: dict[str, tuple[int, ...]] = {
     "renameat2": (316, 276), "unlinkat": (263, 35), "rename": (82,), "unlink": (87,), "rmdir": (84,),
     "seccomp": (317, 277),
 }  # fmt: skip
+STREAMED = ("write", "writev")
+"""The calls that servers also use for sockets and for what they print."""
 LINUX_MIN = (5, 5)  # before it, the agent cannot let a call go on
 SET_MODE_FILTER, GET_NOTIF_SIZES, NEW_LISTENER = 1, 3, 8
 LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, RETURN = 0x20, 0x15, 0x25, 0x06
 NUMBER_AT, ARCHITECTURE_AT, FIRST_ARGUMENT_AT = 0, 4, 16  # in struct seccomp_data
 ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
-CALL = struct.Struct("QI4xi12x6Q")  # struct seccomp_notif: the call's id, the thread, its number, its arguments
+CALL = struct.Struct("QI4xi12xQ40x")  # struct seccomp_notif: the call's id, the thread, its number, its first argument
+ARGUMENTS = struct.Struct("32x6Q")  # of the same
 NO_CALL = bytes(CALL.size)
 ANSWER, GO_ON = struct.Struct("QqiI"), 1  # struct seccomp_notif_resp: the call's id, result, error, flags
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
@@ -50,14 +54,13 @@ STDERR = 2
 LOOK_S = 0.1
 
 
-class Call(NamedTuple):
+class Call:
     """A system call whose thread waits for the agent."""
 
-    listener: Listener
-    id: int
-    thread: int
-    name: str
-    arguments: list[int]
+    __slots__ = ("arguments", "id", "listener", "name", "thread")
+
+    def __init__(self, listener: Listener, identity: int, thread: int, name: str, arguments: tuple[int, ...]) -> None:
+        self.listener, self.id, self.thread, self.name, self.arguments = listener, identity, thread, name, arguments
 
     def answer(self, error: int = 0) -> bool:
         """Let the kernel carry it out, or end it with an errno. Return False if its thread does not wait any more."""
@@ -155,18 +158,24 @@ class Listener:
 
     def __init__(self, descriptor: int, names: Mapping[int, str]) -> None:
         self.descriptor, self.names = descriptor, names
+        self.connections = Connections()
         self.poll = select.poll()
         self.poll.register(descriptor, select.POLLIN)
         with contextlib.suppress(OSError):  # it only makes the round trip cheaper
             fcntl.ioctl(descriptor, SET_FLAGS, ON_ONE_PROCESSOR)
 
     def receive(self) -> Call | None:
-        """Return the next call; None if it was interrupted."""
+        """Return the next call; None if it was interrupted, or if it writes to a known connection and has gone on."""
         try:
-            identity, thread, number, *arguments = CALL.unpack(fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL))
+            data = fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL)
+            identity, thread, number, first = CALL.unpack(data)
+            name, known = self.names[number], self.connections
+            if name in STREAMED and time.monotonic() < known.until_s.get((known.process_of(thread), first), 0.0):
+                fcntl.ioctl(self.descriptor, SEND, ANSWER.pack(identity, 0, 0, GO_ON))
+                return None
         except (FileNotFoundError, InterruptedError):
             return None
-        return Call(self, identity, thread, self.names[number], arguments)
+        return Call(self, identity, thread, name, ARGUMENTS.unpack(data))
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -214,7 +223,7 @@ def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
         (JUMP_IF_EQUAL, 0, count + 1, MACHINES[platform.machine()][1]),
         (LOAD, 0, 0, NUMBER_AT),
         *(
-            (JUMP_IF_EQUAL, count - at + (0 if name in ("write", "writev") else 2), 0, number)
+            (JUMP_IF_EQUAL, count - at + (0 if name in STREAMED else 2), 0, number)
             for at, (number, name) in enumerate(names.items())
         ),
         (RETURN, 0, 0, ALLOW),

@@ -38,6 +38,22 @@ for letter in b"abc":
 print("done", flush=True)
 time.sleep(600)
 """
+REUSER = """
+import os, socket, time
+ours, theirs = socket.socketpair()
+end_s = time.monotonic() + 1
+while time.monotonic() < end_s:
+    os.write(ours.fileno(), b"x")
+    theirs.recv(1)
+number = ours.detach()
+os.close(number)
+assert os.open("log", os.O_WRONLY | os.O_CREAT) == number
+os.fsync(number)
+time.sleep(0.25)
+os.write(number, b"x")
+print("done", flush=True)
+time.sleep(600)
+"""
 WRITE = "write of data/log-*"
 A, B, C = (letter * 300 for letter in (b"a", b"b", b"c"))
 PATIENCE_S = 30
@@ -88,6 +104,7 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
     await struck(node, "delay", 2, 100)
     hit, data, said = await outcome(node)
     assert (hit.held_ms >= 100, data, said) == (True, A + B + C, b"done\n")
+    assert (await node.file_points.sites())[WRITE].actions == {"delay"}
     assert {name: (site.visits, site.hits) for name, site in (await node.file_points.sites()).items()} == {
         "write of data/*.tmp": (1, 0),
         "rename of data/*.tmp": (1, 0),
@@ -97,6 +114,16 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
         WRITE: (3, 1),
         "fdatasync of data/log-*": (3, 0),
     }
+
+    await node.wipe()
+    await node.start(["python3", "-ISc", REUSER])  # a file gets the number of an old connection
+
+    async def is_done() -> bool:
+        return b"done" in await node.read("server.log")
+
+    await until(is_done, "the file is written", PATIENCE_S)
+    sites = await node.file_points.sites()
+    assert {name: site.visits for name, site in sites.items()} == {"fsync of log": 1, "write of log": 1}
 
     await node.wipe()
     with pytest.raises(ClusterError, match="No such file"):  # the child reports that by a write

@@ -1,0 +1,46 @@
+"""Knows a server's old sockets and pipes, so that most writes to them go on without a look into /proc.
+
+Seccomp cannot tell a socket from a file, and most writes of a server are to sockets. The agent does not see that a
+descriptor is closed, and that a file gets its number. So a look is trusted only for a small share of the time for which
+the connection has lasted. If that is wrong, a few writes are no visits; no call is ever held because of it.
+"""
+
+from __future__ import annotations
+
+import functools
+
+TRUST_SHARE = 0.1
+TRUST_S_MAX = 0.2
+KNOWN_MAX = 10_000
+
+
+class Connections:
+    """The sockets and pipes to which the processes of one server have written.
+
+    Attributes:
+        until_s: by process and descriptor, the time up to which it is taken for a connection.
+    """
+
+    def __init__(self) -> None:
+        self.until_s: dict[tuple[int, int], float] = {}
+        self.process_of = functools.lru_cache(KNOWN_MAX)(process_of)
+        self._first: dict[tuple[int, int], tuple[str, float]] = {}  # its name, and when that was first seen
+
+    def note(self, thread: int, descriptor: int, name: str, now_s: float) -> None:
+        """Note a look that has found a connection. Its name, such as "socket:[712]", tells it from earlier ones."""
+        if len(self._first) >= KNOWN_MAX:
+            self._first.clear()
+            self.until_s.clear()
+        key = self.process_of(thread), descriptor
+        if key not in self._first or self._first[key][0] != name:
+            self._first[key] = name, now_s
+        self.until_s[key] = now_s + min(TRUST_S_MAX, TRUST_SHARE * (now_s - self._first[key][1]))
+
+
+def process_of(thread: int) -> int:
+    """Return the process of a thread; the thread itself if it has ended."""
+    try:
+        with open(f"/proc/{thread}/status", "rb") as status:
+            return next(int(line.split()[1]) for line in status if line.startswith(b"Tgid:"))
+    except OSError:
+        return thread
