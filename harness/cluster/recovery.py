@@ -146,6 +146,7 @@ class _Watch:
         self._may_start = may_start
         self._starts = 0
         self._refusal = ""
+        self._last_words: tuple[str, ...] = ()  # of a server that was started here, and has ended again
 
     async def run(self) -> None:
         """Return when the node serves, when it is no member any more, or when its machine is gone."""
@@ -158,6 +159,7 @@ class _Watch:
             if self._may_start and loop.time() >= start_s and state == "dead":
                 if not await self._is_member():
                     return
+                self._last_words = await self._log() if self._starts else ()
                 await self._start()
                 start_s, pause_s = loop.time() + pause_s, min(2 * pause_s, START_AGAIN_MAX_S)
             await asyncio.sleep(POLL_S)
@@ -171,7 +173,7 @@ class _Watch:
             state=state,
             starts=self._starts,
             waited_s=round(waited_s, 1),
-            log=await self._log(),
+            log=self._last_words if self._last_words and state != "dead" else await self._log(),
             member=await self._is_member(),
             excuse=busy or (self._refusal if state == "dead" else "") or await broken_disk(self._node),
         )

@@ -105,6 +105,21 @@ def test_a_server_that_dies_at_every_start() -> None:
     assert (silent["n2"].state, silent["n2"].starts, silent["n2"].excuse) == ("dead", 6, "")
 
 
+def test_a_server_that_is_starting_once_more_is_told_with_the_log_of_its_last_end():
+    """The wait may end while a start is under way, whose first lines say nothing."""
+
+    class Slow(Memory):
+        async def start(self, node):
+            await super().start(node)
+            log = await node.read("server.log")
+            if b"start 2: " in log:
+                await node.signal(19 if b"start 4: " in log else 9)
+
+    silence = wait(Slow(), kill)[0]["n2"]
+    assert (silence.state, silence.starts) == ("paused", 3)
+    assert " start 3: " in silence.log[-1]
+
+
 def test_a_server_is_left_alone_while_a_fault_is_not_gone() -> None:
     """It may be no member of the cluster, and must not come back with its old data."""
     assert wait(Memory(), kill, healed=False)[0]["n2"].starts == 0
