@@ -147,17 +147,20 @@ class Chooser:
             return error
         return None
 
-    def learn(self, outcome: Outcome) -> None:
-        """Drop a family that a run has refused. Some can tell only from the running server that they are impossible.
+    def learn(self, outcome: Outcome) -> bool:
+        """Drop a family that a run has refused, and say whether there is one.
+
+        Some can tell only from the running server that they are impossible.
 
         Raises:
             UsageError: the user has named that family.
         """
-        for name in tuple(self.families) if outcome.is_refused else ():
-            if (outcome.summary.error or "").startswith(f"no {name} with "):
-                if name in self._hunt.faults:
-                    outcome.require_possible()
-                self.families.remove(name)
+        error = (outcome.summary.error or "") if outcome.is_refused else ""
+        refused = {name for name in FAMILIES if error.startswith(f"no {name} with ")}
+        if not refused.isdisjoint(self._hunt.faults):
+            outcome.require_possible()
+        self.families = [name for name in self.families if name not in refused]
+        return bool(refused)
 
     def choose(self, first_seed: int, number: int, folder: Path) -> Choice:
         """Return a run that is possible. Workloads and main families come in shuffled rounds, so each has its turn.

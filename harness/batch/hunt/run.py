@@ -97,7 +97,7 @@ def run_hunt(
             findings.add(outcome)
         try:
             with place.pool(store, tell) as pool:
-                for outcome in search(chooser, pool, journal, is_over):
+                for outcome in search(chooser, pool, journal, is_over, tell):
                     findings.add(outcome)
                     tell(f"{len(journal.outcomes)}  {outcome.line()}")
                 is_stopped = pool.is_stopped

@@ -22,19 +22,24 @@ GIVE_UP_AFTER: Final = 8
 """If so many runs are errors before any other verdict, the cause is not in what was chosen."""
 
 
-def search(chooser: Chooser, pool: Pool, journal: Journal, is_over: Callable[[], bool]) -> Iterator[Outcome]:
+def search(
+    chooser: Chooser,
+    pool: Pool,
+    journal: Journal,
+    is_over: Callable[[], bool],
+    tell: Callable[[str], None] = lambda text: None,
+) -> Iterator[Outcome]:
     """Do the runs that the journal lacks, and yield each outcome when it is in the journal.
 
     No run but the first begins after `is_over` has said so.
     The folders of valid runs are removed: an hour would fill the disk.
+    A run that only shows a family to be impossible is no result: `tell` gets the reason.
 
     Raises:
         ClusterError: the first runs were all errors.
         UsageError: what the user has chosen is not possible.
     """
     done = {each.config.seed for each in journal.outcomes}
-    for outcome in journal.outcomes:
-        chooser.learn(outcome)
     mains: dict[int, str] = {}
 
     def configs() -> Iterator[RunConfig]:
@@ -47,9 +52,13 @@ def search(chooser: Chooser, pool: Pool, journal: Journal, is_over: Callable[[],
         outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
         return _without_files(outcome) if outcome.summary.verdict == "valid" else outcome
 
+    def is_void(outcome: Outcome) -> bool:
+        if is_impossible := chooser.learn(outcome):
+            tell("  " + (outcome.summary.error or "").partition("\n")[0])
+        return is_impossible
+
     errors = 0
-    for count, outcome in enumerate(journaled(pool, journal, configs(), in_row), 1):
-        chooser.learn(outcome)
+    for count, outcome in enumerate(journaled(pool, journal, configs(), in_row, is_void=is_void), 1):
         yield outcome
         errors += outcome.summary.verdict == "error"
         if errors == count == GIVE_UP_AFTER:

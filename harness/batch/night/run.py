@@ -81,9 +81,15 @@ def journaled(
     configs: Iterable[RunConfig],
     in_row: Callable[[Outcome], Outcome],
     until_s: float = math.inf,
+    is_void: Callable[[Outcome], bool] = lambda outcome: False,
 ) -> Iterator[Outcome]:
-    """Do runs as Pool.as_completed does, and yield each outcome when it is in the journal. `in_row` names its row."""
+    """Do runs as Pool.as_completed does, and yield each outcome when it is in the journal. `in_row` names its row.
+
+    An outcome that `is_void` is dropped.
+    """
     for outcome in pool.as_completed(configs, until_s):
+        if is_void(outcome):
+            continue
         if not pool.is_stopped or outcome.summary.anomalies:  # otherwise it is repeated when the night resumes
             journal.add(in_row(outcome))
             yield journal.outcomes[-1]

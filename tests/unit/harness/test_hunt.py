@@ -48,6 +48,8 @@ def answer(monkeypatch, *results):
         configs.append(config)
         if result.endswith("!"):
             workers.stop()
+        if result == "refused":
+            return Outcome(config, Summary(verdict="error", error="no kill with memory: no"), is_refused=True)
         if (result := result.rstrip("!")) in ("valid", "error"):
             return Outcome(config, Summary(verdict=result))
         anomalies = tuple(Anomaly(checker="", kind=kind, summary="") for kind in result.split(","))
@@ -193,6 +195,13 @@ def test_a_family_that_the_servers_refuse_is_dropped():
     assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
     with pytest.raises(UsageError, match="no kill with memory"):
         Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
+
+
+def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, capsys):
+    """The user reads why the family is left out."""
+    answer(monkeypatch, "refused", "valid", "valid", "valid")
+    assert hunt(3).verdicts == {"valid": 3}
+    assert "  no kill with memory: no\n" in capsys.readouterr().out
 
 
 def test_errors_are_no_pass(monkeypatch):
