@@ -4,6 +4,9 @@ A *site* is such a place: a system call on a file, or a function. A *point* is o
 sites, because only the running server shows them. So a fault looks briefly which sites are in steady use, and then
 waits in stages: for a rare site, for the steady site that was hit least often, and for any site. The stored schedule
 gets the site that was hit, so a replay waits for that one.
+
+Rare work that the server repeats, such as a compaction, may come less often than a fault lasts. So a crash first waits
+for its next round, until each of its sites has had a crash.
 """
 
 from __future__ import annotations
@@ -42,6 +45,9 @@ HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """Sites that are visited in this time are in steady use."""
 RARE_VISITS_MAX: Final = 100
+PERIOD_S_MAX: Final = 10.0
+PERIODS: Final = 2
+"""A crash waits for so many periods of a repeated work."""
 OTHERS_S: Final = 0.25
 """When one node is hit, the others have so long to reach their point."""
 DONE_LOOKS: Final = 750
@@ -121,9 +127,8 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
     for sites in found:
         for name, site in sites.items():
             old = total.get(name, Site(0, 0, 0))
-            total[name] = Site(
-                old.visits + site.visits, old.recent + site.recent, old.hits + site.hits, old.actions | site.actions
-            )
+            counts = old.visits + site.visits, old.recent + site.recent, old.hits + site.hits
+            total[name] = Site(*counts, old.actions | site.actions, max(old.period_s, site.period_s))
     return dict(sorted(total.items(), key=lambda item: (item[1].visits, item[0])))
 
 
@@ -138,12 +143,29 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
     """
     frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
     steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent  # it may still be starting
-    order = sorted(steady, key=lambda name: (sites[name].hits, sites[name].visits, zlib.crc32((name + salt).encode())))
+    order = sorted(steady, key=lambda name: (sites[name].hits, sites[name].visits, _mixed(name, salt)))
     least = sites[order[0]].hits if order else 0
     waiting = {name for name, site in sites.items() if site.hits > least and action in site.actions}
     rare = Stage(0.4, but=tuple(name for name in sites if name in steady or name in frequent or name in waiting))
     chosen = [Stage(0.8, min(nth, steady[name]), name) for name in order[:1]]
     return [rare, *chosen, Stage(1.0)]
+
+
+def awaited(sites: Mapping[str, Site], action: str, salt: str) -> str:
+    """Return the site of a repeated work for which a fault waits beyond its time; "" if there is none.
+
+    Renames and truncations come first: a crash just before them shows what the server has done too early.
+    """
+    due = [
+        name
+        for name, site in sites.items()
+        if 0 < site.period_s <= PERIOD_S_MAX and action in ("kill", "power") and site.actions.isdisjoint(DEADLY)
+    ]
+    return min(due, key=lambda name: (not name.startswith(("rename", "truncate")), _mixed(name, salt)), default="")
+
+
+def _mixed(name: str, salt: str) -> int:
+    return zlib.crc32((name + salt).encode())
 
 
 class AtPoint:
@@ -169,6 +191,7 @@ class AtPoint:
         is_possible = params.during in ("start", *getattr(cluster.system, "actions", ()))
         self._during = params.during if is_possible else "work"
         self._work: dict[str, asyncio.Task[None]] = {}
+        self._waits_s: dict[str, float] = {}  # by site, if that is beyond the fault's time
         self.hits: dict[str, Hit] = {}
 
     async def inject(self) -> dict[str, Any]:
@@ -186,7 +209,8 @@ class AtPoint:
         nodes = list(params.nodes if self._provokes() else self.hits)
         decided = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
         if self.hits:
-            return decided | {"site": next(iter(self.hits.values())).site}
+            site = next(iter(self.hits.values())).site
+            return decided | {"site": site} | ({"within_s": self._waits_s[site]} if site in self._waits_s else {})
         what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
         what += " with a write that can be torn" if self._action == "tear" else ""
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
@@ -226,13 +250,20 @@ class AtPoint:
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
         watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
         others = await asyncio.gather(*(points.sites() for points in self._others))
-        earlier = ({name: msgspec.structs.replace(site, recent=0) for name, site in each.items()} for each in others)
+        earlier = (
+            {name: msgspec.structs.replace(site, recent=0, period_s=0.0) for name, site in each.items()}
+            for each in others
+        )
         sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
         rare, *later = stages(sites, self._action, self._nth, f"{params.hold_ms}")
         if self._during == "start":  # steady sites do other work then
             rare = rare._replace(nth=params.nth, but=())
         elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
             rare = rare._replace(nth=params.nth)
+        elif self._during == "work" and (site := awaited(sites, self._action, f"{params.hold_ms}")):
+            self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
+            first = Stage(self._waits_s[site] / params.within_s, site=site)
+            return [first, *(stage._replace(until=first.until + stage.until) for stage in (rare, *later))]
         return [rare, *later]
 
     async def _wait(self, planned: Iterable[Stage]) -> None:

@@ -8,11 +8,12 @@ import functools
 import os
 import re
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent import torn_writes
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.agent.points import Points
+from kingslayer.clusters.agent.rhythms import Rhythms
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
@@ -30,6 +31,9 @@ CALLS = {**BY_DESCRIPTOR, **BY_PATH, **BY_FOLDER_AND_PATH, "msync": "msync"}
 CURRENT_FOLDER = -100 & 0xFFFFFFFF
 PATH_BYTES_MAX = 4096
 SITES_MAX = 1000
+START_CALLS = 100
+"""So many calls of a server count as its start. Only faults make those come again, so they have no rhythm."""
+RARE_VISITS_MAX = 100
 NUMBERED = re.compile(r"[A-Za-z]*\d[A-Za-z\d]*(?:[-_.][A-Za-z]*\d[A-Za-z\d]*)*")
 """Words with digits. They count files or make them unique, and are written as *."""
 AGAIN_S = 0.5
@@ -50,6 +54,13 @@ class FilePoints(Points):
         self.call: Call  # the one that is looked at
         self.held: Call
         self.torn: torn_writes.Write | None = None
+        self.rhythms, self.calls = Rhythms(), 0  # the calls of this server
+
+    def server_started(self) -> None:
+        self.calls = 0
+
+    def _site(self, site: str) -> dict[str, Any]:
+        return super()._site(site) | {"period_s": self.rhythms.period_s(site, time.monotonic())}
 
     def _take(self, call: Call) -> bool:
         """Count a call on a data file, and return whether it is held."""
@@ -67,6 +78,9 @@ class FilePoints(Points):
         if call.thread != self.thread:
             self.call = call
             self.visit(site, call.thread)
+            self.calls += 1
+            if self.visits[site] <= RARE_VISITS_MAX and self.calls > START_CALLS:
+                self.rhythms.note(site, time.monotonic())
         if call.thread != self.thread or self.hit is None or site != self.hit["site"]:
             return False
         self.held = call  # for the first time, or again after a signal
@@ -108,6 +122,7 @@ class FilePoints(Points):
         if self.torn is not None:
             self.torn.close()
             self.torn = None
+        self.rhythms = Rhythms()
         super().heal()
 
 

@@ -37,6 +37,7 @@ ROUNDS: Final = 3
 ROUND_S: Final = 0.5
 """Nodes are asked for digests up to ROUNDS times, ROUND_S apart, until all agree: a follower may lag behind."""
 
+SPARED_MAX: Final = 3
 LINES_MAX: Final = 20
 LINE_CHARS_MAX: Final = 500
 """Limits for each node's log: matching lines recorded, and characters of a line."""
@@ -134,6 +135,17 @@ async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
         if found := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
             sites = {name: {"visits": site.visits, "hits": site.hits} for name, site in summed(found).items()}
             folder.write(files.SITES, json.dumps(sites, indent=1).encode())
+
+
+async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) -> None:
+    """Name the calls at which no crash point has struck, about which a valid run says nothing."""
+    if "file_points" not in cluster.parts:
+        return
+    with suppress(HarnessError):
+        sites = summed([await node.file_points.sites() for node in cluster.nodes.values()])
+        if spared := [name for name in reversed(sites) if not sites[name].hits]:
+            most = ", ".join(spared[:SPARED_MAX]) + (f", and more in {files.SITES}" if spared[SPARED_MAX:] else "")
+            tell(f"no fault has hit {len(spared)} of {len(sites)} sites; --points can aim at them: {most}")
 
 
 async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:

@@ -83,6 +83,7 @@ class ClusterSubject(Subject):
             self.schedule = self._faults.followed(self.schedule)
         with run.stop.on_error():
             await run.briefly(node_checks.store_sites(cluster, run.folder))
+            await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
             await run.briefly(node_checks.record_ends(cluster, run.recorder))
             await run.briefly(node_checks.record_stalls(cluster, run.recorder))
             await run.briefly(node_checks.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn))

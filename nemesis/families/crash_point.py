@@ -102,5 +102,5 @@ FAMILY = Family(
     uses=("file_points",),
     may_use=("disk",),
     interval_s=INTERVAL_S,
-    decides=("site", "nth"),
+    decides=("site", "nth", "within_s"),
 )

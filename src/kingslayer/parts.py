@@ -324,12 +324,14 @@ class Site(msgspec.Struct, frozen=True):
         recent: since the last `watch`.
         hits: how many of the visits were held.
         actions: for which they were held.
+        period_s: how often a running server comes back to it, if it is a rare call; else 0.
     """
 
     visits: int
     recent: int
     hits: int
     actions: frozenset[str] = frozenset()
+    period_s: float = 0.0
 
 
 class Hit(msgspec.Struct, frozen=True, omit_defaults=True):

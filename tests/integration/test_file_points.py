@@ -7,11 +7,13 @@ import signal
 import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kingslayer.errors import ClusterError
+from kingslayer.nemesis.families.crash_point import CrashPoint, CrashPointParams
 from kingslayer.parts import Hit
 from kingslayer.protocols import Backend, Node
 from tests.integration.judged import COMMAND, judged
@@ -53,6 +55,17 @@ time.sleep(0.25)
 os.write(number, b"x")
 print("done", flush=True)
 time.sleep(600)
+"""
+COMPACTOR = """
+import os, time
+log = os.open("log", os.O_WRONLY | os.O_CREAT)
+os.posix_fallocate(log, 0, 1)
+while True:
+    for _ in range(120):
+        os.write(log, b"x")
+    time.sleep(1)
+    open("new", "w").close()
+    os.rename("new", "snapshot")
 """
 WRITE = "write of data/log-*"
 A, B, C = (letter * 300 for letter in (b"a", b"b", b"c"))
@@ -135,6 +148,25 @@ def test_each_action_leaves_what_it_says(on_backend: Callable[..., Any]) -> None
     on_backend(every_action, nodes=1, parts=["file_points", "flush_delay"])
 
 
+async def rare_work(_: Backend, nodes: Sequence[Node]) -> None:
+    (node,) = nodes
+    await node.start(["python3", "-ISc", COMPACTOR])
+
+    async def is_learned() -> bool:
+        return any(site.period_s for site in (await node.file_points.sites()).values())
+
+    await until(is_learned, "the rename has come twice", PATIENCE_S)
+    params = CrashPointParams("one", (node.name,), action="kill", within_s=0.04)
+    decided = await CrashPoint(SimpleNamespace(nodes={node.name: node}, system=None), params).inject()
+    assert (decided["site"], decided["within_s"] >= 2, await node.state()) == ("rename of new", True, "dead")
+    assert not (await node.file_points.sites())["fallocate of log"].period_s
+
+
+def test_a_crash_waits_for_work_that_is_rarer_than_the_fault_is_long(on_backend: Callable[..., Any]) -> None:
+    """The stored schedule gets the longer wait, which a replay needs, too."""
+    on_backend(rare_work, nodes=1, parts=["file_points"])
+
+
 @pytest.mark.netns
 def test_a_run_stores_the_site_that_it_hit(tmp_path: Path) -> None:
     """The coordinator survives a crash point. The stored schedule and the report name the site that was chosen."""
@@ -162,3 +194,4 @@ def test_a_pattern_that_fits_no_site_is_named_before_the_clients_begin(tmp_path:
     done = subprocess.run([COMMAND, *words.split()], cwd=tmp_path, capture_output=True, text=True)
     before = done.stderr.partition("running ")[0]
     assert (done.returncode, "no site matches 'nothing' so far" in before, "of data/log" in before) == (4, True, True)
+    assert "sites; --points can aim at them: " in done.stderr

@@ -11,11 +11,12 @@ from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.agent.file_points import site_of
 from kingslayer.clusters.agent.points import Trap
 from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.rhythms import Rhythms
 from kingslayer.config import RunConfig
 from kingslayer.errors import UsageError
 from kingslayer.history import FaultWindow
 from kingslayer.nemesis import family, parts_for
-from kingslayer.nemesis.points import Stage, stages
+from kingslayer.nemesis.points import Stage, awaited, stages
 from kingslayer.nemesis.schedule.run_plan import check_points, plan_run
 from kingslayer.parts import Site
 from kingslayer.reports.faults import fault_text
@@ -52,6 +53,32 @@ def test_rare_sites_come_first_and_steady_ones_in_turn():
     assert (steady.site, steady.nth, last) == ("seldom", 3, Stage(1.0))
     rare, steady, _ = stages({"rare": Site(2, 0, 0), "often, but not now": Site(900, 0, 0)}, "kill", 8, "")
     assert (rare.but, steady.site, steady.nth) == (("often, but not now",), "often, but not now", 8)
+
+
+def test_a_crash_waits_once_for_each_site_of_a_repeated_work():
+    """Renames come first. A delay does not use up the turn of a site, and waits for none."""
+    sites = {
+        "write of log": Site(900, 90, 0),
+        "fsync of snapshot": Site(2, 0, 0, period_s=4),
+        "rename of snapshot": Site(2, 0, 1, frozenset({"delay"}), period_s=4),
+        "truncate of hourly": Site(2, 0, 0, period_s=3600),
+    }
+    assert (awaited(sites, "delay", ""), awaited(sites, "tear", "")) == ("", "")
+    order = []
+    while site := awaited(sites, "power", ""):
+        order.append(site)
+        sites[site] = replace(sites[site], actions=frozenset({"kill"}))
+    assert order == ["rename of snapshot", "fsync of snapshot"]
+
+
+def test_a_rhythm_is_the_time_between_pieces_of_work():
+    """It takes two pieces, and is forgotten when the next one is long overdue."""
+    rhythms, periods = Rhythms(), []
+    for now_s in (10, 10.25, 14.25, 14.5):
+        rhythms.note("site", now_s)
+        periods.append(rhythms.period_s("site", now_s))
+    assert periods == [0, 0, 4, 4]
+    assert (rhythms.period_s("site", 26), rhythms.period_s("site", 27), rhythms.period_s("other", 27)) == (4, 0, 0)
 
 
 def test_disks_are_used_where_the_backend_has_them():

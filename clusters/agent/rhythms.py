@@ -1,0 +1,25 @@
+"""Finds the rare work that a server repeats by itself, such as a compaction, so that a fault can wait for it."""
+
+from __future__ import annotations
+
+GAP_S_MIN = 0.5
+"""Visits that are closer belong to the same piece of work."""
+OVERDUE = 3
+"""After so many periods without a visit, no more is expected."""
+
+
+class Rhythms:
+    """The times between the visits to sites."""
+
+    def __init__(self) -> None:
+        self._seen: dict[str, tuple[float, float]] = {}  # the last visit, and the last gap
+
+    def note(self, site: str, now_s: float) -> None:
+        """Note a visit."""
+        last_s, period_s = self._seen.get(site, (now_s, 0.0))
+        self._seen[site] = now_s, now_s - last_s if now_s - last_s >= GAP_S_MIN else period_s
+
+    def period_s(self, site: str, now_s: float) -> float:
+        """Return how often a site comes; 0 if it is not expected again."""
+        last_s, period_s = self._seen.get(site, (now_s, 0.0))
+        return period_s if now_s - last_s < OVERDUE * period_s else 0.0
