@@ -1,6 +1,6 @@
-"""Two kills that NATS does not get over. Run as root:  unshare -mn python confirm_nats_crashes.py NATS-SERVER
+"""Crashes that NATS does not get over. Run as root:  unshare -mn python confirm_nats_crashes.py NATS-SERVER
 
-It needs strace, which kills the server in place of a system call. Every write is flushed (`sync_interval: always`).
+It needs strace, which fails a system call or kills the server in it. Every write is flushed (`sync_interval: always`).
 """
 
 import fcntl
@@ -23,8 +23,20 @@ def run(*words):
     subprocess.run(words, check=True)
 
 
+def fails_at(call, how=""):
+    return ["strace", "-qq", "-f", "-o", os.devnull, f"--trace={call}", f"--inject={call}:error=EIO{how}"]
+
+
 def kills_at(call):
-    return ["strace", "-qq", "-f", "-o", os.devnull, f"--trace={call}", f"--inject={call}:error=EIO:signal=KILL"]
+    return fails_at(call, ":signal=KILL")
+
+
+def cut_power(image, home):
+    descriptor = os.open(home, os.O_RDONLY)
+    fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+    os.close(descriptor)
+    run("umount", home)
+    run("mount", "-o", "loop", image, home)
 
 
 def ask(subject, text):
@@ -71,11 +83,15 @@ def main(nats):
             time.sleep(1)
             ask("s", "second")
         end(start(), "after a kill before a flush")
-        descriptor = os.open(home, os.O_RDONLY)
-        fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-        os.close(descriptor)
-        run("umount", home)
-        run("mount", "-o", "loop", image, home)
+        cut_power(image, home)
+        end(start(), "after a power failure")
+        server = start()
+        with subprocess.Popen([*fails_at("fsync"), "-p", str(server.pid)]):
+            time.sleep(1)
+            print("a message whose flush fails:", ask("s", "third"))
+            print("a read:", ask("$JS.API.STREAM.MSG.GET.s", '{"last_by_subj": "s"}').get("message"))
+            end(server, "after the failed flush")
+        cut_power(image, home)
         end(start(), "after a power failure")
         subprocess.run([*kills_at("unlinkat"), *argv], stderr=subprocess.DEVNULL, check=False)
         end(start(), "after a kill before the first removal of a start")
