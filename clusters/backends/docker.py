@@ -8,7 +8,7 @@ data. Only the network may stay behind, until the next run removes it (leftovers
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any, TypeVar
@@ -55,7 +55,7 @@ class DockerBackend(RemoteBackend):
         self.run_id = run_id
         self._network = f"kingslayer-{run_id}"
         self._run: ActiveRun | None = None
-        self._threads: set[asyncio.Future[Any]] = set()
+        self._begun: set[asyncio.Future[Any]] = set()
 
     def probe(self) -> Unavailable | None:
         found = engine.look()
@@ -79,14 +79,14 @@ class DockerBackend(RemoteBackend):
         options = node_options(paths, parts)
 
         async def start(name: str, ip: str) -> RemoteNode:
-            carrier = await self.open_agent(self._run_container(name, ip, options))
+            carrier = await self._to_its_end(self.open_agent(self._run_container(name, ip, options)))
             return await RemoteNode(name, ip, f"{FOLDER}/node", carrier).setup(addresses, parts)
 
         self.harness = HarnessEndpoint(harness)
         return list[Node](await self.start_nodes(map(start, names, addresses)))
 
     async def down(self) -> None:
-        await asyncio.gather(*self._threads, return_exceptions=True)
+        await asyncio.gather(*self._begun, return_exceptions=True)
         await super().down()
         await self._in_thread(self._remove)
 
@@ -102,11 +102,18 @@ class DockerBackend(RemoteBackend):
             raise ClusterError("; ".join(lines), engine.explain(error.message).hint) from None
 
     async def _in_thread(self, function: Callable[[], Result]) -> Result:
-        """Run a blocking function in a thread. Threads cannot be cancelled, so `down` waits for them first."""
-        thread = asyncio.ensure_future(asyncio.to_thread(function))
-        self._threads.add(thread)
-        thread.add_done_callback(self._threads.discard)
-        return await asyncio.shield(thread)
+        """Run a blocking function in a thread."""
+        return await self._to_its_end(asyncio.to_thread(function))
+
+    async def _to_its_end(self, work: Awaitable[Result]) -> Result:
+        """Await work that cannot be cancelled, so `down` waits for it first.
+
+        That holds for threads, and for `docker run`: the engine goes on creating a container whose command was killed.
+        """
+        begun = asyncio.ensure_future(work)
+        self._begun.add(begun)
+        begun.add_done_callback(self._begun.discard)
+        return await asyncio.shield(begun)
 
     # the methods below block
 

@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from kingslayer.clusters.backends.carrier import Carrier
 from kingslayer.clusters.backends.docker import DockerBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.errors import ClusterError, UsageError
@@ -174,6 +175,27 @@ def test_an_up_that_is_cut_off_leaves_nothing() -> None:
         run_id = f"cut{int(delay_s * 100)}x{os.getpid():x}"
         asyncio.run(cut_off(run_id, delay_s))
         assert remains(run_id) == []
+
+
+@pytest.mark.docker
+def test_no_docker_run_is_given_up_half_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy engine would create its container after `down` has looked for it."""
+    run_id, opened, real_open = f"half{os.getpid():x}", [], Carrier.open
+
+    async def cut_off() -> None:
+        async def cancel_and_open(*arguments):
+            going_up.cancel()
+            opened.append(await real_open(*arguments))
+            return opened[-1]
+
+        monkeypatch.setattr(Carrier, "open", cancel_and_open)
+        backend = DockerBackend(run_id)
+        going_up = asyncio.create_task(backend.up(["n1"], []))
+        await asyncio.wait([going_up])
+        await backend.down()
+
+    asyncio.run(cut_off())
+    assert (len(opened), remains(run_id)) == (1, [])
 
 
 HARNESS = """
