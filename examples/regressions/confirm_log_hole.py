@@ -11,9 +11,10 @@ import tempfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from confirm_lost_join import MAIN, configuration, cut_power, run, until
+from confirm_lost_join import MAIN, configuration, until
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
+from loop_disk import cut_power, mount_new, run
 
 KILLS_AT_A_FLUSH = "strace -qq -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:error=EIO:signal=KILL:when=5"
 
@@ -41,11 +42,8 @@ def main(how, java, classpath):
             until(lambda: server.poll() is not None or "clientPort" in configuration(1))
             return server
 
-        home.mkdir()
         run("ip", "link", "set", "lo", "up")
-        run("mkfs.ext4", "-q", image, "200M")
-        run("mount", "-o", "loop", image, home)
-        stack.callback(run, "umount", home)
+        mount_new(stack, image, home)
         server = start()
         run("sync", "-f", home)
         with subprocess.Popen([*KILLS_AT_A_FLUSH.split(), "-p", str(server.pid)]):

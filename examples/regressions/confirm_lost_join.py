@@ -5,10 +5,7 @@ Run as root:  unshare -mn python confirm_lost_join.py power|kill JAVA CLASSPATH
 It needs kazoo. The third server has a file system of its own, which is shut down without writing its journal.
 """
 
-import fcntl
-import os
 import socket
-import struct
 import subprocess
 import sys
 import tempfile
@@ -17,15 +14,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from kazoo.client import KazooClient
+from loop_disk import cut_power, mount_new, run
 
 MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 SETTINGS = "tickTime=1000 initLimit=10 syncLimit=5 reconfigEnabled=true skipACL=yes preAllocSize=4096"
 SETTINGS += " admin.enableServer=false 4lw.commands.whitelist=conf"
-EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
-
-
-def run(*words):
-    subprocess.run(words, check=True)
 
 
 def member(number):
@@ -54,14 +47,6 @@ def configure(home, number):
     (home / "zoo.cfg").write_text("\n".join([*SETTINGS.split(), f"dataDir={home}/data", *members, ""]))
 
 
-def cut_power(image, home):
-    descriptor = os.open(home, os.O_RDONLY)
-    fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-    os.close(descriptor)
-    run("umount", home)
-    run("mount", "-o", "loop", image, home)
-
-
 def main(how, java, classpath):
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -73,11 +58,8 @@ def main(how, java, classpath):
             stack.callback(server.kill)
             return server
 
-        home.mkdir()
         run("ip", "link", "set", "lo", "up")
-        run("mkfs.ext4", "-q", image, "200M")
-        run("mount", "-o", "loop", image, home)
-        stack.callback(run, "umount", home)
+        mount_new(stack, image, home)
         for number in (1, 2, 3):
             configure(folder / str(number), number)
         run("sync", "-f", home)

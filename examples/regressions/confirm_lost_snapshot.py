@@ -5,9 +5,6 @@ Run as root:  unshare -mn python confirm_lost_snapshot.py power|kill ETCD
 The third member has a file system of its own, which is shut down without writing its journal.
 """
 
-import fcntl
-import os
-import struct
 import subprocess
 import sys
 import tempfile
@@ -16,12 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from confirm_two_snapshots import IPS, SHORT_LOG, ask, put
-
-EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
-
-
-def run(*words):
-    subprocess.run(words, check=True)
+from loop_disk import cut_power, mount_new, run
 
 
 def revision(ip):
@@ -44,11 +36,8 @@ def main(how, etcd):
             stack.callback(server.kill)
             return server
 
-        home.mkdir()
         run("ip", "link", "set", "lo", "up")
-        run("mkfs.ext4", "-q", image, "500M")
-        run("mount", "-o", "loop", image, home)
-        stack.callback(run, "umount", home)
+        mount_new(stack, image, home, "500M")
         *_, server = map(start, IPS)
         while not put(third):
             pass
@@ -63,11 +52,7 @@ def main(how, etcd):
         server.kill()
         server.wait()
         if how == "power":
-            descriptor = os.open(home, os.O_RDONLY)
-            fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-            os.close(descriptor)
-            run("umount", home)
-            run("mount", "-o", "loop", image, home)
+            cut_power(image, home)
         start(third)
         print("linearizable reads of one key give the revisions", *map(revision, IPS))
 

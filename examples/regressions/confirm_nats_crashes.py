@@ -3,11 +3,9 @@
 It needs strace, which fails a system call or kills the server in it. Every write is flushed (`sync_interval: always`).
 """
 
-import fcntl
 import json
 import os
 import socket
-import struct
 import subprocess
 import sys
 import tempfile
@@ -16,11 +14,7 @@ from contextlib import ExitStack, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
-
-
-def run(*words):
-    subprocess.run(words, check=True)
+from loop_disk import cut_power, mount_new, run
 
 
 def fails_at(call, how=""):
@@ -29,14 +23,6 @@ def fails_at(call, how=""):
 
 def kills_at(call):
     return fails_at(call, ":signal=KILL")
-
-
-def cut_power(image, home):
-    descriptor = os.open(home, os.O_RDONLY)
-    fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-    os.close(descriptor)
-    run("umount", home)
-    run("mount", "-o", "loop", image, home)
 
 
 def ask(subject, text):
@@ -70,11 +56,8 @@ def main(nats):
             server.kill()
             server.wait()
 
-        home.mkdir()
         run("ip", "link", "set", "lo", "up")
-        run("mkfs.ext4", "-q", image, "200M")
-        run("mount", "-o", "loop", image, home)
-        stack.callback(run, "umount", home)
+        mount_new(stack, image, home)
         server = start()
         ask("$JS.API.STREAM.CREATE.s", '{"name": "s"}')
         ask("s", "first")

@@ -12,8 +12,9 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from confirm_lost_join import MAIN, SETTINGS, configuration, member, run, until
+from confirm_lost_join import MAIN, SETTINGS, configuration, member, until
 from kazoo.client import KazooClient
+from loop_disk import run
 
 CALLS = {"before": "openat", "after": "fsync"}
 
