@@ -12,12 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp, drive
 from kingslayer.harness.batch.local_executor import LocalExecutor, usual_jobs
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.registry import SIMULATED, is_simulated
+from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 

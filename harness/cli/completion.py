@@ -44,7 +44,7 @@ def _names(key: str | None) -> Iterable[str]:
 
         return [*FAMILIES, "common", "connections", "all", "none"]
     if key == "backend":
-        from kingslayer.harness.subjects.cluster.registry import BACKENDS
+        from kingslayer.clusters.backends.choice import BACKENDS
 
         return BACKENDS
     return ()

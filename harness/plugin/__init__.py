@@ -164,7 +164,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **given: Any) -> Any:
     """Simulate a cluster, or skip the test: it needs a real one."""
     __tracebackhide__ = True
-    from kingslayer.harness.subjects.cluster.registry import SIMULATED, backend_name, find_backend
+    from kingslayer.clusters.backends.choice import SIMULATED, backend_name, find_backend
 
     if backend_name(backend) != SIMULATED:
         if backend:

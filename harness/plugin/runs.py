@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from kingslayer.api.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
 from kingslayer.harness.plugin.log import Log
@@ -21,7 +22,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options
-from kingslayer.harness.subjects.cluster.registry import SIMULATED, backend_name, split_system
+from kingslayer.harness.subjects.cluster.registry import split_system
 from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.options.config import OPTIONS, RunConfig

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.facets import PROTOCOLS, Facet
 from kingslayer.api.protocols import Node
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.relay.addresses import ports_of
 from kingslayer.harness.run.observer import Observer
 from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
@@ -24,7 +25,6 @@ from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster.checked_facets import methods, rule
 from kingslayer.harness.subjects.cluster.client_processes.child import Address
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.registry import SIMULATED, backend_name
 from kingslayer.harness.subjects.cluster.session import Session, check_options
 from kingslayer.harness.trial.calls import Calls, Stopped, closing
 from kingslayer.harness.trial.facet_changes import prove

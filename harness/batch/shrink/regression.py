@@ -10,9 +10,10 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.subjects.cluster.registry import SIMULATED, is_simulated
+from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.harness.subjects.maelstrom import options as maelstrom
 from kingslayer.harness.subjects.shared.kind import python_arguments

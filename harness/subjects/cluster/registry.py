@@ -1,42 +1,25 @@
-"""Finds the classes of systems and backends by the names that users type."""
+"""Finds the classes of systems by the names that users type."""
 
 from __future__ import annotations
 
 import importlib
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.api.errors import ClusterError, UsageError, describe
-from kingslayer.api.protocols import Backend, System
+from kingslayer.api.errors import UsageError, describe
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook
 from kingslayer.options.config import DESCRIPTION, RunConfig
-
-BACKENDS: Final[Mapping[str, str]] = {
-    "docker": "kingslayer.clusters.backends.docker:DockerBackend",
-    "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
-    "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
-    "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
-}
-_WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
-"""The backend `simulated` of a system that says `has_programs=False`: its servers are objects in this process."""
 
 _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
 _SHIPPED: Final = "kingslayer.clusters.systems.shared.server:ServerSystem"
 _UPGRADING: Final = "kingslayer.clusters.systems.shared.upgrades:UpgradeSystem"
-
-SSH: Final = "ssh"
-"""The backend that needs hosts. It is never chosen without them."""
-
-SIMULATED: Final = "simulated"
-"""The backend whose time is virtual. Only there does a seed replay its run exactly."""
-
-BackendFactory = Callable[..., Backend]
 
 
 def split_system(text: str) -> tuple[str, str]:
@@ -116,11 +99,6 @@ def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
         return found(version, options)
 
 
-def backend_name(name: str) -> str:
-    """Return the name of a backend. Users and systems may also call the simulated one "memory"."""
-    return SIMULATED if name == "memory" else name
-
-
 def is_simulated(config: RunConfig) -> bool:
     """Return whether a run is done in virtual time.
 
@@ -152,60 +130,6 @@ def system_of(config: RunConfig) -> Any:
             what = f"{config.system} cannot use --{key.replace('_', '-')}"
             raise UsageError(what, "leave it out: it is for the shipped servers, such as etcd")
     return make_system(config.system, config.version, {"seed": config.seed} | config.options | builds)
-
-
-def find_backend(name: str) -> BackendFactory:
-    """Return the class of a backend.
-
-    Raises:
-        UsageError: there is no such backend.
-    """
-    try:
-        found: BackendFactory = _load(BACKENDS[backend_name(name)])
-    except ModuleNotFoundError as error:
-        raise UsageError(f"the backend {name} needs {error.name}", f"pip install {error.name}") from error
-    except KeyError:
-        raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
-    return found
-
-
-def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") -> Backend:
-    """Return a backend that works on this machine.
-
-    Args:
-        wanted: its name; "" takes the first that works of those that the system supports.
-        system: what will run on it.
-        run_id: unique to this process, for the names of machines.
-        hosts: the machines of the user, which only the backend ssh uses.
-
-    Raises:
-        UsageError: the system does not support this backend.
-        ClusterError: no backend works; the hint says for each what to do.
-    """
-    if hosts and wanted not in ("", SSH):
-        raise UsageError(f"the backend {wanted} has no hosts", "leave out --hosts, or use --backend ssh")
-    wanted = SSH if hosts else wanted
-    supported = [*map(backend_name, system.backends)]
-    names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
-    reasons = []
-    for asked in names:
-        name = backend_name(asked)
-        if name not in supported:
-            find_backend(name)
-            hint = f"choose one of its `backends`: {', '.join(supported)}"
-            raise UsageError(f"{system.name} does not run on {name}", hint)
-        is_plain = name == SIMULATED and not info_of(system).has_programs
-        make: BackendFactory = _load(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
-        backend = make(run_id, *{SSH: [hosts], SIMULATED: [asked]}.get(name, []))
-        unavailable = backend.probe()
-        if unavailable is None:
-            return backend
-        reasons.append((name, unavailable))
-    if wanted:
-        raise ClusterError(f"the backend {wanted} cannot be used: {reasons[0][1].reason}", reasons[0][1].remedy)
-    what = "; ".join(f"{name}: {unavailable.reason}" for name, unavailable in reasons)
-    hint = "; or ".join(unavailable.remedy for _, unavailable in reasons)
-    raise ClusterError(f"no backend works on this machine ({what})", hint)
 
 
 def _load(path: str) -> Any:

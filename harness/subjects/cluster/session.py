@@ -17,6 +17,7 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.protocols import Backend, HasUpgrades, System
 from kingslayer.api.system_info import info_of, misspellings
 from kingslayer.checkers.every_run.stats import OK_MIN
+from kingslayer.clusters.backends.choice import choose_backend
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
@@ -26,7 +27,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
-from kingslayer.harness.subjects.cluster.registry import choose_backend, find_system, system_of
+from kingslayer.harness.subjects.cluster.registry import find_system, system_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for

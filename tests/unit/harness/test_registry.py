@@ -12,16 +12,11 @@ import pytest
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Unavailable
+from kingslayer.clusters.backends import choice
+from kingslayer.clusters.backends.choice import BACKENDS, choose_backend, find_backend
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.memory import Memory
-from kingslayer.harness.subjects.cluster import registry
-from kingslayer.harness.subjects.cluster.registry import (
-    BACKENDS,
-    choose_backend,
-    find_backend,
-    find_system,
-    split_system,
-)
+from kingslayer.harness.subjects.cluster.registry import find_system, split_system
 
 
 @pytest.mark.parametrize(
@@ -110,7 +105,7 @@ class Several(Memory):
 def broken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A second backend, which does not work."""
     backends: Mapping[str, str] = {"broken": f"{__name__}:Broken", "simulated": BACKENDS["simulated"]}
-    monkeypatch.setattr(registry, "BACKENDS", backends)
+    monkeypatch.setattr(choice, "BACKENDS", backends)
 
 
 @pytest.mark.usefixtures("broken")

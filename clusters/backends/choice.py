@@ -1,0 +1,87 @@
+"""Finds backends by the names that users type, and chooses one that works on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from pkgutil import resolve_name
+from typing import Final
+
+from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.protocols import Backend, System
+from kingslayer.api.system_info import info_of
+
+BACKENDS: Final[Mapping[str, str]] = {
+    "docker": "kingslayer.clusters.backends.docker:DockerBackend",
+    "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
+    "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
+    "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
+}
+_WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
+"""The backend `simulated` of a system that says `has_programs=False`: its servers are objects in this process."""
+
+SSH: Final = "ssh"
+"""The backend that needs hosts. It is never chosen without them."""
+
+SIMULATED: Final = "simulated"
+"""The backend whose time is virtual. Only there does a seed replay its run exactly."""
+
+BackendFactory = Callable[..., Backend]
+
+
+def backend_name(name: str) -> str:
+    """Return the name of a backend. Users and systems may also call the simulated one "memory"."""
+    return SIMULATED if name == "memory" else name
+
+
+def find_backend(name: str) -> BackendFactory:
+    """Return the class of a backend.
+
+    Raises:
+        UsageError: there is no such backend.
+    """
+    try:
+        found: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
+    except ModuleNotFoundError as error:
+        raise UsageError(f"the backend {name} needs {error.name}", f"pip install {error.name}") from error
+    except KeyError:
+        raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
+    return found
+
+
+def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") -> Backend:
+    """Return a backend that works on this machine.
+
+    Args:
+        wanted: its name; "" takes the first that works of those that the system supports.
+        system: what will run on it.
+        run_id: unique to this process, for the names of machines.
+        hosts: the machines of the user, which only the backend ssh uses.
+
+    Raises:
+        UsageError: the system does not support this backend.
+        ClusterError: no backend works; the hint says for each what to do.
+    """
+    if hosts and wanted not in ("", SSH):
+        raise UsageError(f"the backend {wanted} has no hosts", "leave out --hosts, or use --backend ssh")
+    wanted = SSH if hosts else wanted
+    supported = [*map(backend_name, system.backends)]
+    names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
+    reasons = []
+    for asked in names:
+        name = backend_name(asked)
+        if name not in supported:
+            find_backend(name)
+            hint = f"choose one of its `backends`: {', '.join(supported)}"
+            raise UsageError(f"{system.name} does not run on {name}", hint)
+        is_plain = name == SIMULATED and not info_of(system).has_programs
+        make: BackendFactory = resolve_name(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
+        backend = make(run_id, *{SSH: [hosts], SIMULATED: [asked]}.get(name, []))
+        unavailable = backend.probe()
+        if unavailable is None:
+            return backend
+        reasons.append((name, unavailable))
+    if wanted:
+        raise ClusterError(f"the backend {wanted} cannot be used: {reasons[0][1].reason}", reasons[0][1].remedy)
+    what = "; ".join(f"{name}: {unavailable.reason}" for name, unavailable in reasons)
+    hint = "; or ".join(unavailable.remedy for _, unavailable in reasons)
+    raise ClusterError(f"no backend works on this machine ({what})", hint)
