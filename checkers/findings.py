@@ -21,7 +21,7 @@ class Finding(NamedTuple):
     Attributes:
         kind, summary, key: as in kingslayer.history.verdict.Anomaly.
         events: the few events that prove it, in any order.
-        cycle, holds: as in kingslayer.history.verdict.Anomaly.
+        cycle, holds, logged, place: as in kingslayer.history.verdict.Anomaly.
         wrong: the operation whose answer is wrong, or one of its events. None: the one that ended last.
         why: what is wrong with that answer, as a short sentence.
     """
@@ -34,6 +34,8 @@ class Finding(NamedTuple):
     wrong: Evidence | Op | None = None
     why: str = ""
     holds: tuple[Held, ...] = ()
+    logged: str = ""
+    place: str = ""
 
     @property
     def seen_ns(self) -> int:
@@ -110,4 +112,6 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         cycle=finding.cycle or UNSET,
         blame=Blame(wrong.index, why=finding.why) if wrong else UNSET,
         holds=finding.holds or UNSET,
+        logged=finding.logged or UNSET,
+        place=finding.place or UNSET,
     )

@@ -32,6 +32,7 @@ class _Line(msgspec.Struct):
     at: int = 0
     unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
     shortage: str = ""
+    place: str = ""
 
 
 class _Sizes(msgspec.Struct):
@@ -68,12 +69,12 @@ class LogPatterns:
     name = "log patterns"
 
     def check(self, history: History) -> Verdict:
-        """Report the first line of each node and pattern.
+        """Report the first line of each node, pattern and place.
 
         Raises:
             HistoryError: an event is not a line of a log.
         """
-        lines: dict[tuple[str, str, str], list[Op]] = defaultdict(list)
+        lines: dict[tuple[str, str, str, str], list[Op]] = defaultdict(list)
         damages = [fault for fault in history.faults if fault.has(Effect.DAMAGES_DATA)]
         remarks: dict[tuple[str, str], str] = {}
         unmet: list[str] = []
@@ -86,8 +87,8 @@ class LogPatterns:
                 if excuse := _excuse(history, node, line):
                     remarks.setdefault((node, excuse), f"{excuse}, {node} logged: {line.line}")
                 else:
-                    lines[node, line.pattern, str(op.key)].append(op)
-        findings = [_found(node, pattern, found) for (node, pattern, _), found in lines.items()]
+                    lines[node, line.pattern, line.place, str(op.key)].append(op)
+        findings = [_found(node, pattern, place, found) for (node, pattern, place, _), found in lines.items()]
         return verdict_of(self.name, findings, reasons=[*remarks.values(), *_never_held(unmet)])
 
 
@@ -111,7 +112,8 @@ def _never_held(messages: list[str]) -> list[str]:
     return [f"these assertions of the servers never held, or were never reached: {listed}{more}"] if messages else []
 
 
-def _found(node: str, pattern: str, found: list[Op]) -> Finding:
+def _found(node: str, pattern: str, place: str, found: list[Op]) -> Finding:
     first = found[0].value
     often = f" ({len(found)} such lines)" if len(found) > 1 else ""
-    return Finding(pattern, f"{first['log']} of {node} says{often}: {first['line']}", found[:1])
+    summary = f"{first['log']} of {node} says{often}: {first['line']}" + (f" (in {place})" if place else "")
+    return Finding(pattern, summary, found[:1], logged=first["line"], place=place)

@@ -86,7 +86,7 @@ class ServerEnds:
         """
         disturbed = [*(fault.inject_ns for fault in history.faults), *(stall.begin_ns for stall in stalls(history))]
         first_ns = min(disturbed, default=math.inf)
-        crashes: dict[str | None, list[tuple[Op, str]]] = defaultdict(list)
+        crashes: dict[str | None, list[tuple[Op, str, str]]] = defaultdict(list)
         reasons = []
         for op in history.non_client_events:
             if (op.f, op.type) != (ENDED, "ok") or (end := history.value(op, End)).is_from_outside:
@@ -95,7 +95,7 @@ class ServerEnds:
             sentence = f"the server of {op.node} {how_ended(end.code)} at {time}, and kingslayer had not ended it"
             sentence += f": {words}" if (words := end.exception or end.alarm or " / ".join(end.log[-2:])) else ""
             if _is_crash(history, op, end, is_early=end.time_ns < first_ns):
-                crashes[op.node].append((op, sentence))
+                crashes[op.node].append((op, sentence, end.exception or end.alarm))
             elif not _has_fault(history, op, end.time_ns):
                 reasons.append(sentence)
         return verdict_of(self.name, [*map(_crashed, crashes.values()), *_loops(history)], reasons=reasons)
@@ -140,9 +140,10 @@ def _has_left_a_daemon(history: History, op: Op, end: End) -> bool:
     return any(each.answer and each.invocation.node == op.node and each.begin_ns > end.time_ns for each in early)
 
 
-def _crashed(crashes: list[tuple[Op, str]]) -> Finding:
-    (op, sentence), *others = crashes
-    return Finding("server crashed", sentence + (f" (the first of {len(crashes)} such ends)" if others else ""), (op,))
+def _crashed(crashes: list[tuple[Op, str, str]]) -> Finding:
+    (op, sentence, logged), *others = crashes
+    sentence += f" (the first of {len(crashes)} such ends)" if others else ""
+    return Finding("server crashed", sentence, (op,), logged=logged)
 
 
 def _loops(history: History) -> Iterator[Finding]:

@@ -16,6 +16,7 @@ from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.server_ends import STOPPING, End
+from kingslayer.harness.subjects.cluster.stacks import place_of
 from kingslayer.history.effects import Effect
 
 LINE_CHARS_MAX: Final = 500
@@ -81,6 +82,7 @@ class Alarm(NamedTuple):
         unless: the effects of faults that explain it. A system's own patterns hold under more faults than the defaults.
         shortage: the error of the machine that it names, if any.
         is_excused: whether the system says that it is no alarm.
+        place: the function that raised it, if a stack trace tells.
     """
 
     pattern: str
@@ -89,11 +91,12 @@ class Alarm(NamedTuple):
     unless: tuple[Effect, ...]
     shortage: str
     is_excused: bool
+    place: str = ""
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
         """Return the value of its event. `offset` is where the searched part of the log began."""
         value = {"log": log, "pattern": self.pattern, "line": self.line, "at": offset + self.at}
-        return value | {"unless": [*map(str, self.unless)], "shortage": self.shortage}
+        return value | {"unless": [*map(str, self.unless)], "shortage": self.shortage, "place": self.place}
 
 
 class Alarms:
@@ -119,7 +122,7 @@ class Alarms:
     def find(self, log: bytes) -> list[Alarm]:
         """Return the alarms of a log in their order, at most one for each line."""
         found = {alarm.at: alarm for alarm in self._by_default(log)} | {alarm.at: alarm for alarm in self._by_own(log)}
-        return [found[at] for at in sorted(found)]
+        return [found[at]._replace(place=place_of(log, at)) for at in sorted(found)]
 
     def explain(self, end: ServerEnd, time_ns: int) -> End:
         """Return the end of a server at this time of the run, with all that its output and its system say about it."""

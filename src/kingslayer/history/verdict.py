@@ -73,6 +73,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         blame: the wrong operation. Without it, that is the operation of the witness that ended last.
         holds: who certainly held what, if the proof rests on that.
         messages: that led to it, if the harness was the network.
+        logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
     """
 
     checker: str
@@ -85,6 +86,8 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     blame: Blame | msgspec.UnsetType = msgspec.UNSET
     holds: tuple[Held, ...] | msgspec.UnsetType = msgspec.UNSET
     messages: tuple[Message, ...] | msgspec.UnsetType = msgspec.UNSET
+    logged: str | msgspec.UnsetType = msgspec.UNSET
+    place: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

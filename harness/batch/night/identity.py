@@ -1,0 +1,61 @@
+"""The identity of an anomaly: what stays the same when one bug shows again, in another run or on another node."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from kingslayer.history.history import History
+from kingslayer.history.op import LOG
+from kingslayer.history.verdict import Anomaly
+
+MESSAGE_CHARS_MAX: Final = 120
+_OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
+_VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
+"""Quoted names, and words with digits: times, addresses, indexes, and the names of nodes."""
+_MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
+
+
+class Identity(NamedTuple):
+    """The kind of an anomaly. If a server has raised an alarm, also its message and its place.
+
+    Attributes:
+        message: without what differs from run to run; "#" stands in for that.
+        place: the function in which the alarm was raised.
+    """
+
+    kind: str
+    message: str = ""
+    place: str = ""
+
+    def matches(self, other: Identity) -> bool:
+        """Say whether both may be the same anomaly. What one of them does not know is no difference."""
+        return all(mine == theirs or not (mine and theirs) for mine, theirs in zip(self, other, strict=True))
+
+    def __str__(self) -> str:
+        """Return words such as "panic in backend.(*backend).defrag"."""
+        if self.place:
+            return f"{self.kind} in {self.place}"
+        return f"{self.kind} ({self.message})" if self.message else self.kind
+
+
+def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
+    """Return the identity of an anomaly.
+
+    Args:
+        anomaly: of any checker.
+        history: of its run. Only a verdict from before 0.3.0 needs it, because its anomalies lack their messages.
+    """
+    logged = anomaly.logged or (_quoted(anomaly, history) if history else "")
+    return Identity(anomaly.kind, _lasting(logged), anomaly.place or "")
+
+
+def _quoted(anomaly: Anomaly, history: History) -> str:
+    events = (history.events[at] for at in anomaly.witness if 0 <= at < len(history.events))
+    return next((str(op.value.get("line", "")) for op in events if op.f == LOG and isinstance(op.value, dict)), "")
+
+
+def _lasting(line: str) -> str:
+    """Return the part of a log's line that is the same each time."""
+    message = found[1] if (found := _OF_JSON.search(line)) else line
+    return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]
