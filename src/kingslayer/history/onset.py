@@ -1,0 +1,112 @@
+"""When an anomaly began, on which node, and which faults came just before. Pure functions.
+
+The times follow from the witness. The faults are suspects and no proof: `shrink` finds out which of them matter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.op import ENDED, LOG, NEMESIS, WORKERS, Op
+from kingslayer.history.verdict import Anomaly, Blame
+
+SUSPECTS_MAX: Final = 3
+
+
+class Onset(NamedTuple):
+    """The beginning of an anomaly. Times are those of the history.
+
+    Attributes:
+        right_ns: the last right answer in the witness; None if it has none.
+        wrong_ns: the first wrong answer, or the end of the server.
+        node: where that was seen; None if the history does not say.
+        faults: up to SUSPECTS_MAX faults that began before `wrong_ns`, the nearest to either time first.
+    """
+
+    right_ns: int | None
+    wrong_ns: int
+    node: str | None
+    faults: tuple[FaultWindow, ...]
+
+
+def onset(anomaly: Anomaly, history: History) -> Onset:
+    """Return the beginning of an anomaly of this history. Without a witness, that is the end of the history."""
+    events = history.events
+    witness = [events[at] for at in sorted(anomaly.witness) if 0 <= at < len(events)]
+    if not witness:
+        end_ns = events[-1].time if len(events) else 0
+        return Onset(None, end_ns, None, _suspects(history.faults, None, end_ns))
+    wrong = _wrong(anomaly, witness, history)
+    if wrong.f in (LOG, ENDED) and type(wrong.process) is not int:
+        right_ns, wrong_ns = None, _logged_ns(wrong, history) if wrong.f == LOG else _ended_ns(wrong)
+    else:
+        answers = (op.time for op in witness if op.type == "ok" and type(op.process) is int and op.index < wrong.index)
+        right_ns, wrong_ns = max(answers, default=None), wrong.time
+    return Onset(right_ns, wrong_ns, wrong.node, _suspects(history.faults, right_ns, wrong_ns))
+
+
+def _wrong(anomaly: Anomaly, witness: Sequence[Op], history: History) -> Op:
+    """Return the event in which an anomaly first shows."""
+    if isinstance(anomaly.blame, Blame) and 0 <= anomaly.blame.event < len(history.events):
+        blamed = history.events[anomaly.blame.event]
+        later = (op for op in witness if op.process == blamed.process and op.index >= blamed.index)
+        return next((op for op in later if op.type != "invoke"), blamed)
+    if witness[0].f == ENDED and type(witness[0].process) is not int:
+        return witness[0]
+    if any(op.f == WORKERS for op in history.non_client_events):  # stuck from the last success on, but proved later
+        return next((op for op in reversed(witness) if op.type == "ok"), witness[-1])
+    return witness[-1]
+
+
+def _field(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else None
+
+
+def _ended_ns(end: Op) -> int:
+    """Return when a server ended. Its event is recorded only at the end of the run."""
+    time_ns = _field(end.value, "time_ns")
+    return time_ns if isinstance(time_ns, int) else end.time
+
+
+def _logged_ns(line: Op, history: History) -> int:
+    """Return by when a line was logged. Logs are read only at the end of the run.
+
+    The sizes of the log that faults have noted narrow the time. If the server died in that time, the line was its last.
+    """
+    at, sizes = _field(line.value, "at"), [*_log_sizes(history, f"{line.node}/{_field(line.value, 'log')}")]
+    sizes = sizes if isinstance(at, int) else []
+    after_ns = max((time_ns for time_ns, size in sizes if size <= at), default=0)
+    by_ns = min((time_ns for time_ns, size in sizes if size > at), default=line.time)
+    ends = (op for op in history.non_client_events if (op.f, op.type, op.node) == (ENDED, "ok", line.node))
+    fitting = (
+        _ended_ns(op)
+        for op in ends
+        if _field(op.value, "born_ns") is None or _field(op.value, "alarm") == _field(line.value, "line")
+    )  # before 0.3.0, an end had neither field
+    return min((time_ns for time_ns in fitting if after_ns <= time_ns <= by_ns), default=by_ns)
+
+
+def _log_sizes(history: History, log: str) -> Iterator[tuple[int, int]]:
+    """Yield times at which a log had a known size. A fault notes the size at the start of its injection or heal."""
+    begun_ns: dict[Any, int] = {}
+    for op in (op for op in history.non_client_events if op.process == NEMESIS and type(op.key) is int):
+        if op.type == "invoke":
+            begun_ns[op.key] = op.time
+        for part in (op.value, _field(op.value, "evidence")):
+            if isinstance(size := _field(_field(part, "logs"), log), int):
+                yield begun_ns.get(op.key, op.time), size
+
+
+def _suspects(faults: Sequence[FaultWindow], right_ns: int | None, wrong_ns: int) -> tuple[FaultWindow, ...]:
+    """The fault that follows the last right answer is a suspect too: a loss may be noticed much later."""
+
+    def distance_ns(fault: FaultWindow) -> tuple[int, int]:
+        end_ns = wrong_ns if fault.end_ns is None else fault.end_ns
+        nearest_ns = max(0, wrong_ns - end_ns)
+        if right_ns is not None and end_ns >= right_ns:
+            nearest_ns = min(nearest_ns, max(0, fault.inject_ns - right_ns))
+        return nearest_ns, -fault.inject_ns
+
+    return tuple(sorted((each for each in faults if each.inject_ns <= wrong_ns), key=distance_ns)[:SUSPECTS_MAX])
