@@ -46,6 +46,7 @@ from kingslayer.text.short_forms import plain
 WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
 INTERVAL_S: Final = 3.0
 """A run has many sites to go through, and a fault at a point need not last."""
+ANY_SITE: Final = "any"
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """Sites that are visited in this time are in steady use."""
@@ -76,7 +77,7 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
 
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
-        site: where it is held. Without one, the fault chooses; the rare ones first.
+        site: where it is held; "any" takes the next visit to any site. Without one, the fault chooses, the rare first.
         pattern: a regular expression that is found in the name of each site that the fault may choose.
         nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
         during: provokes rare sites. "start" kills the servers first, and starts them. An action of the family admin is
@@ -247,7 +248,8 @@ class AtPoint:
         if self.hits:
             site = next(iter(self.hits.values())).site
             return decided | {"site": site} | ({"within_s": self._waits_s[site]} if site in self._waits_s else {})
-        what = params.site or (f"a site that matches {params.pattern!r}" if params.pattern else "a site")
+        what = f"a site that matches {params.pattern!r}" if params.pattern else "a site"
+        what = what if params.site in ("", ANY_SITE) else params.site
         what += " with a write that can be torn" if self._action == "tear" else ""
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
         if not self._provokes():
@@ -292,7 +294,7 @@ class AtPoint:
         params = self._params
         await every((points.watch(params.watched()) for points in self._points.values()), "watch for points")
         if params.site:
-            return [Stage(1.0, self._nth, params.site)]
+            return [Stage(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
         watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
         others = await asyncio.gather(*(points.sites() for points in self._others))

@@ -39,7 +39,7 @@ class StandingCluster:
         config: gives the number of machines, and the defaults of `boot` and `facet`.
         store: the folder that keeps the runs.
         observer: gets the messages about each run.
-        parts: the parts that the nodes must have for the faults of all later runs, see parts.Parts.
+        parts: the usual parts of the nodes, see parts.Parts. A run that needs more gets new machines.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class StandingCluster:
         self._session = session
         self._config = session.fill(config)
         self._store = store
-        self._parts = parts
+        self._parts = self._usual_parts = parts
         self._observer = observer
         self._runner = asyncio.Runner(loop_factory=lambda: session.backend.new_loop(config.seed or 0))
         self._closed = False
@@ -135,7 +135,7 @@ class StandingCluster:
         """
         prepared = self._session.prepare(config, self._observer)
         config = prepared.config
-        self._check_parts(families_of(prepared.schedule))
+        self._equip(families_of(prepared.schedule))
         self._renew(config, config.options)
 
         async def whole() -> Result:
@@ -145,17 +145,23 @@ class StandingCluster:
 
         return self.wait(whole())
 
-    def _check_parts(self, families: Sequence[str]) -> None:
-        """Check that the nodes have the parts that these families of faults use.
+    def _equip(self, families: Sequence[str]) -> None:
+        """Replace the machines unless they have the right parts for these faults. Further parts slow the servers.
 
         Raises:
-            UsageError: a part is missing.
+            UsageError: a fault needs the files of another version.
         """
         for name in families:
-            lacks_version = nemesis.FAMILIES[name].needs_next_version and name not in self._config.nemesis
-            if lacks_version or not nemesis.parts_for([name]) <= self._parts:
-                what = f"the machines of this session started without the parts that {name} needs"
+            if nemesis.FAMILIES[name].needs_next_version and name not in self._config.nemesis:
+                what = f"the machines of this session started without the version that {name} needs"
                 raise UsageError(what, f"add {name} to --cluster-nemesis")
+        parts = self._usual_parts
+        if not nemesis.parts_for(families) <= parts:
+            parts |= nemesis.parts_for(families, self.backend.lacks)
+        if parts != self._parts:
+            self.wait(self._cluster.down())
+            self._parts = parts
+            self.up()
 
     def close(self) -> None:
         """Stop the system and remove the machines. A second call does nothing."""

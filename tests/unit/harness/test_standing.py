@@ -1,13 +1,13 @@
-"""Machines that stand for many runs may do what they were made for, and no more."""
+"""Machines that stand for many runs have the parts that each run needs."""
 
 from __future__ import annotations
 
 from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.nemesis import parts_for
@@ -15,15 +15,15 @@ from kingslayer.options.config import RunConfig
 from tests.unit.harness.silent import Silent
 
 
-def test_a_run_whose_faults_need_other_parts_is_refused(tmp_path: Path, wording) -> None:
-    """It says which family lacks them and what to do, before anything is booted; what needs none runs."""
-    config = RunConfig(system="memory", nodes=3, time_limit_s=0.5, interval_s=0.5, seed=1)
+def test_only_a_run_whose_faults_need_further_parts_has_them(tmp_path: Path) -> None:
+    """The machines are replaced for it, and again after it."""
+    config = RunConfig(system="memory", nodes=3, time_limit_s=1.0, interval_s=0.5, seed=1)
     session = Session.open(config, Silent())
     with closing(StandingCluster(session, config, tmp_path, Silent(), parts_for(["kill"]))) as cluster:
         cluster.up()
-        with wording.raises(UsageError, "partition") as refused:
-            cluster.run(replace(config, nemesis=("kill", "partition")))
-        assert refused.value.hint == "add partition to --cluster-nemesis"
-        assert not list(tmp_path.iterdir())
-        summary = cluster.run(replace(config, nemesis=("kill",))).summary
-        assert (summary.verdict, summary.interrupted) == ("valid", False)
+        machines = [cluster.nodes["n1"]]
+        for name in ("kill", "partition", "partition", "kill"):
+            result = cluster.run(replace(config, nemesis=(name,)))
+            assert (result.summary.verdict, {each.kind for each in result.history.faults}) == ("valid", {name})
+            machines.append(cluster.nodes["n1"])
+    assert [old is new for old, new in pairwise(machines)] == [True, False, True, False]
