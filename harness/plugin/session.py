@@ -87,7 +87,7 @@ class ClusterSession:
         missing = session.left_out(self.config)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         self._families = self.config.nemesis if self._chosen else possible
-        self._missing = missing
+        self._impossible = session.impossible(self.config)
         self._workloads = workloads_for_bug(session.system, config.options.get("bug"))
         named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any
         parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
@@ -118,7 +118,7 @@ class ClusterSession:
         system, fitting, found = self._session.system, self._workloads, []
         for name in () if self._chosen or self._matrix else scenarios.FILES:
             scenario = scenarios.shipped(name)
-            if why := why_unfit(scenario, system, self.config.nodes, fitting, self._missing):
+            if why := why_unfit(scenario, system, self.config.nodes, fitting, self._impossible):
                 found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"{name} does not fit: {why}")))
             else:
                 found += [pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, fitting)]

@@ -113,7 +113,7 @@ class Damage:
         before = await states(self._cluster.nodes, self._hit)
         if not self._hit:
             return {"states": before}
-        change = Membership(self._cluster, MembershipParams("one", self._hit))
+        change = Membership(self._cluster, MembershipParams("one", self._hit, shares=self._params.shares))
         await change.inject()
         await change.verify()
         return {"before": before} | await change.heal()

@@ -25,16 +25,7 @@ SHARED_LOOKS_MAX: Final = 1500
 
 
 class MembershipParams(TargetParams, frozen=True):
-    """Parameters of a change of members: the node that leaves."""
-
-    def __post_init__(self) -> None:
-        super().__post_init__()
-        if self.target not in ("one", "leader") or len(self.nodes) != 1:
-            raise ValueError("one node leaves at a time: target is one or leader, and nodes has one name")
-
-
-class ChangeParams(MembershipParams, frozen=True):
-    """Parameters of the family membership.
+    """Parameters of a change of members: the node that leaves.
 
     Attributes:
         shares: what other faults may hold during the change. No seed plans that.
@@ -42,11 +33,16 @@ class ChangeParams(MembershipParams, frozen=True):
 
     shares: tuple[Literal["links"], ...] = ()
 
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.target not in ("one", "leader") or len(self.nodes) != 1:
+            raise ValueError("one node leaves at a time: target is one or leader, and nodes has one name")
 
-def choose(random: Random, nodes: Sequence[str]) -> ChangeParams:
+
+def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
     """Choose the node that leaves: any node, or the leader."""
     chosen = random.choice(nodes)
-    return random.choice((ChangeParams("one", (chosen,)), ChangeParams("leader", (LEADER,), chosen)))
+    return random.choice((MembershipParams("one", (chosen,)), MembershipParams("leader", (LEADER,), chosen)))
 
 
 class Membership:
@@ -55,7 +51,7 @@ class Membership:
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster
         self._hit = params.nodes
-        self._looks_max = SHARED_LOOKS_MAX if isinstance(params, ChangeParams) and params.shares else LOOKS_MAX
+        self._looks_max = SHARED_LOOKS_MAX if params.shares else LOOKS_MAX
 
     async def inject(self) -> dict[str, Any]:
         """Remove the node from the cluster.
@@ -110,7 +106,7 @@ class Membership:
 FAMILY = Family(
     name="membership",
     summary="takes a node out of the cluster and adds it again with an empty disk: one, leader",
-    params=ChangeParams,
+    params=MembershipParams,
     choose=choose,
     build=Membership,
     effects=(Effect.RESTARTS, Effect.REPLACES_NODE),

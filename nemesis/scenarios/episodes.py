@@ -39,6 +39,7 @@ def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
         "old-leader": nodes[:1],
         "old-side": nodes[:side],
         "pivot": nodes[side:-side],
+        "middle": nodes[side : side + 1],
         "new-side": nodes[-side:],
         "follower": nodes[-1:],
     }

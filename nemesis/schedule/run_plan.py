@@ -58,17 +58,21 @@ class Style(NamedTuple):
     aim: Callable[[Random], Aim] = lambda random: lambda step, earlier: step
 
 
-def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
-    """Return the families that the groups leave out of this run, each with the reason."""
+def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
+    """Return the families that this run cannot have, each with the reason."""
     found = {}
     for name, each in FAMILIES.items():
         if reason := each.why_impossible(backend, system):
             found[name] = reason
         elif config.nodes < each.nodes_min:
             found[name] = f"it needs {each.nodes_min} nodes"
-        elif each.why_not_in_all:
-            found[name] = each.why_not_in_all
     return found
+
+
+def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
+    """Return the families that the groups leave out of this run, each with the reason."""
+    cannot = impossible(config, backend, system)
+    return {name: why for name, each in FAMILIES.items() if (why := cannot.get(name) or each.why_not_in_all)}
 
 
 def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:

@@ -11,6 +11,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from tests.unit.harness.silent import Silent
 
+REAL_ONLY = [name for name in scenarios.FILES if "crash-point" in scenarios.shipped(name).families()]
 UNREACHED = """
 [scenario]
 mistake = "None."
@@ -30,7 +31,7 @@ def play(store, name, bug="none", **values):
     return session.run(configure("coordinator", given | {"nemesis": (str(name),)} | values), store, Silent())
 
 
-@pytest.mark.parametrize("name", scenarios.FILES)
+@pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY])
 def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
     """It has a fault of each family that the scenario names."""
     result = play(tmp_path, name, time_limit=6.0)
@@ -47,12 +48,16 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
         ("blackout", "ack-before-flush", "register"),
         ("follower-needs-snapshot", "snapshot-merges", "lock"),
         ("leases-under-pauses", "leases-end-on-waking", "lease"),
+        ("leases-change-hands", "new-leader-new-time", "lease"),
+        ("slow-takeover", "read-too-early", "register"),
+        ("slow-follower", "snapshot-goes-back", "append"),
+        ("damaged-log", "damage-taken-for-the-end", "register"),
         ("wrong-clocks", "lease-by-wall-clock", "lease"),
     ],
 )
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
     """With the settings of the suite."""
-    result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=500.0, time_limit=10.0)
+    result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=500.0, time_limit=10.0, seed=100)
     assert result.summary.verdict == "invalid"
 
 

@@ -62,6 +62,7 @@ class Coordinator(MemberSystem):
         versions=("1",),
         options={"bug": ("none", *BUGS), "entries": ("20000", "200", "20")},
         small={"entries": "20"},
+        detects_damage=True,
         bugs={name: bug.summary for name, bug in BUGS.items()},
         bug_facets={
             "watch-from-here": ("watch", "election"),

@@ -15,6 +15,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import STATUS
 from kingslayer.history.verdict import Verdict
@@ -64,12 +65,14 @@ def why_unfit(
         return f"it needs the facets of one of the workloads {', '.join(scenario.facts.workloads)}"
     if scenario.facts.new_leaders and not isinstance(system, HasStatus):
         return "it needs the role of each node: [status] in a description, or HasStatus in Python"
-    survives = info_of(system).survives
+    info = info_of(system)
     for name in scenario.families():
         if name in impossible:
             return f"it needs the fault {name}: {impossible[name]}"
-        if survives and name not in survives:
+        if info.survives and name not in info.survives:
             return f"it needs the fault {name}, which is not in the system's `survives`"
+        if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:
+            return "it needs a system that promises to notice damaged files: `detects_damage` in its SystemInfo"
     return ""
 
 

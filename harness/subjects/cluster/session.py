@@ -31,7 +31,7 @@ from kingslayer.harness.subjects.cluster.registry import find_system, system_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
-from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, left_out, plan_run
+from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
 
@@ -105,6 +105,10 @@ class Session:
     def left_out(self, config: RunConfig) -> dict[str, str]:
         """Return the families that groups leave out, each with the reason. A system's `not_in_all` adds its own."""
         return {**info_of(self.system).not_in_all, **left_out(config, self.backend, self.system)}
+
+    def impossible(self, config: RunConfig) -> dict[str, str]:
+        """Return the families that a scenario must not have, each with the reason."""
+        return {**info_of(self.system).not_in_all, **impossible(config, self.backend, self.system)}
 
     def fill(self, config: RunConfig) -> RunConfig:
         """Return `config` with backend, version and families filled in, so that it replays exactly this run."""

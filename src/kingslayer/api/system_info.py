@@ -29,6 +29,8 @@ class SystemInfo:
         has_cas: False if its registers have no compare-and-set. The workloads that need one are left out.
         cas_creates: False if its compare-and-set cannot create a key. The same workloads are left out.
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
+        detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
+            the suite damage it.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
         bug_facets: for each of these bugs, the facets through which it can show. By default all can.
@@ -51,6 +53,7 @@ class SystemInfo:
     has_cas: bool = True
     cas_creates: bool = True
     survives: Sequence[str] = ()
+    detects_damage: bool = False
     not_in_all: Mapping[str, str] = field(default_factory=dict)
     bugs: Mapping[str, str] = field(default_factory=dict)
     bug_facets: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -68,8 +71,8 @@ class SystemInfo:
             raise ContractError(f"`survives` is {self.survives!r}", 'give names of faults, such as ("kill", "pause")')
 
 
-_FIELDS: Final = tuple(each.name for each in fields(SystemInfo) if each.name != "small")
-"""Before 0.3.0, a system stated each of these facts in an attribute of its own. That still works."""
+_FIELDS: Final = tuple(each.name for each in fields(SystemInfo) if each.name not in ("small", "detects_damage"))
+"""Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 
 
 def info_of(system: object) -> SystemInfo:

@@ -74,4 +74,5 @@ def test_a_scenario_that_does_not_fit_says_what_it_needs():
     assert gives(why_unfit(shipped("blackout"), plain, 3, ["watch"], {}), "register")
     assert gives(why_unfit(shipped("blackout"), plain, 3, ["register"], {"power": "no root"}), "power", "no root")
     assert gives(why_unfit(shipped("blackout"), frail, 3, ["register"], {}), "power", "survives")
+    assert gives(why_unfit(shipped("damaged-log"), plain, 3, ["register"], {}), "detects_damage")
     assert gives(why_unfit(shipped("successor-dies"), plain, 3, ["register"], {}), "[status]")
