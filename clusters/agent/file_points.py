@@ -7,28 +7,44 @@ import errno
 import functools
 import os
 import re
+import struct
 import time
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent import torn_writes
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.agent.points import Points
+from kingslayer.clusters.agent.ptrace import peek
 from kingslayer.clusters.agent.rhythms import Rhythms
+from kingslayer.clusters.agent.seccomp import Call
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
-    from kingslayer.clusters.agent.seccomp import Call
 
+AIO = {1: "aio_write", 2: "aio_fsync", 3: "aio_fdatasync", 8: "aio_writev"}
+"""The requests in an io_submit that change a file, by opcode."""
+AIO_REQUEST = struct.Struct("12xIH2xIQQQ")  # struct iocb: flags, opcode, descriptor, buffer, size, offset
+AIO_REQUESTS_MAX = 1024
 BY_DESCRIPTOR = {
-    **dict.fromkeys(torn_writes.WRITES, "write"),
-    **{name: name for name in ("fsync", "fdatasync", "sync_file_range", "fallocate")},
-    "ftruncate": "truncate",
-}
-BY_PATH = {"rename": "rename", "truncate": "truncate", "unlink": "unlink", "rmdir": "unlink"}
-BY_FOLDER_AND_PATH = {"renameat": "rename", "renameat2": "rename", "unlinkat": "unlink"}
-CALLS = {**BY_DESCRIPTOR, **BY_PATH, **BY_FOLDER_AND_PATH, "msync": "msync"}
-"""The names of calls in sites. Calls that do the same have one name."""
+    **dict.fromkeys((*torn_writes.WRITES, "sendfile"), ("write", 0)),
+    **dict.fromkeys(("copy_file_range", "splice"), ("write", 2)),
+    **{name: (name.removeprefix("aio_"), 0) for name in ("fsync", "fdatasync", "aio_fsync", "aio_fdatasync")},
+    "sync_file_range": ("sync_file_range", 0), "fallocate": ("fallocate", 0), "ftruncate": ("truncate", 0),
+}  # fmt: skip
+"""By call: its name in sites, and which of its arguments is the file. Calls that do the same have one name."""
+BY_PATH = {
+    "rename": ("rename", 0), "unlink": ("unlink", 0), "rmdir": ("unlink", 0), "mkdir": ("mkdir", 0),
+    "link": ("link", 1), "symlink": ("link", 1), **dict.fromkeys(("truncate", "open", "creat"), ("truncate", 0)),
+}  # fmt: skip
+BY_FOLDER_AND_PATH = {
+    "renameat": ("rename", 1), "renameat2": ("rename", 1), "unlinkat": ("unlink", 1), "mkdirat": ("mkdir", 1),
+    "linkat": ("link", 3), "symlinkat": ("link", 2), "openat": ("truncate", 1),
+}  # fmt: skip
+"""The argument before the path is the descriptor of the folder."""
+CALLS = {**BY_DESCRIPTOR, **BY_PATH, **BY_FOLDER_AND_PATH, "msync": ("msync", 0)}
+CREATING = ("mkdir", "link")
 CURRENT_FOLDER = -100 & 0xFFFFFFFF
+ADDRESS_BITS = (1 << 63) - 1  # an offset in /proc/PID/mem is signed
 PATH_BYTES_MAX = 4096
 SITES_MAX = 1000
 START_CALLS = 100
@@ -49,7 +65,7 @@ class FilePoints(Points):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        machine.seccomp.watch(CALLS, self._take)
+        machine.seccomp.watch([*(name for name in CALLS if name not in AIO.values()), "io_submit"], self._take)
         self.folder = os.path.realpath(machine.folder) + "/"
         self.call: Call  # the one that is looked at
         self.held: Call
@@ -63,16 +79,21 @@ class FilePoints(Points):
         return super()._site(site) | {"period_s": self.rhythms.period_s(site, time.monotonic())}
 
     def _take(self, call: Call) -> bool:
+        """Return whether a call is held. Each request in an io_submit counts as a call, and can hold them all."""
+        return any(map(self._count, requests_in(call))) if call.name == "io_submit" else self._count(call)
+
+    def _count(self, call: Call) -> bool:
         """Count a call on a data file, and return whether it is held."""
+        name, argument = CALLS[call.name]
         try:
             path = path_of(call)
         except OSError:  # the call will fail by itself, or its thread has ended
             return False
         if path[0] != "/":
             if call.name in BY_DESCRIPTOR:
-                call.listener.connections.note(call.thread, call.arguments[0], path, time.monotonic())
+                call.listener.connections.note(call.thread, call.arguments[argument], path, time.monotonic())
             return False
-        site = site_of(CALLS[call.name], path, self.folder)
+        site = site_of(name, path, self.folder)
         if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):
             return False
         if call.thread != self.thread:
@@ -87,7 +108,9 @@ class FilePoints(Points):
         return True
 
     def fits(self, action: str) -> bool:
-        """Only a write that reaches into a second sector can be torn."""
+        """Only a write that reaches into a second sector can be torn. A disk's error never fails io_submit itself."""
+        if action == "fail":
+            return self.call.name not in AIO.values()
         if action != "tear":
             return True
         with contextlib.suppress(OSError):
@@ -126,22 +149,49 @@ class FilePoints(Points):
         super().heal()
 
 
+def requests_in(call: Call) -> list[Call]:
+    """Return the requests in an io_submit that change a file, up to the first one that cannot be read."""
+    _, count, place, *_ = call.arguments
+    found = []
+    with contextlib.suppress(OSError), open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
+        pointers = peek(file.fileno(), 8 * min(count, AIO_REQUESTS_MAX), place & ADDRESS_BITS)
+        for (pointer,) in struct.iter_unpack("Q", pointers):
+            flags, opcode, *arguments = AIO_REQUEST.unpack(
+                peek(file.fileno(), AIO_REQUEST.size, pointer & ADDRESS_BITS)
+            )
+            if opcode in AIO:
+                found.append(Call(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
+    return found
+
+
 def path_of(call: Call) -> str:
     """Return the file of a call. Sockets and pipes have names that do not begin with a slash.
 
     Raises:
-        OSError: there is no such file, or the thread has ended.
+        OSError: there is no such file, the call would create one that exists, or the thread has ended.
     """
+    process, (name, argument) = f"/proc/{call.thread}", CALLS[call.name]
+    value = call.arguments[argument]
     if call.name in BY_DESCRIPTOR:
-        return os.readlink(f"/proc/{call.thread}/fd/{call.arguments[0]}")
-    process, first = f"/proc/{call.thread}", call.arguments[0]
+        return os.readlink(f"{process}/fd/{value}")
     if call.name == "msync":
-        return mapped_at(process, first)
-    folder, place = (CURRENT_FOLDER, first) if call.name in BY_PATH else (first & 0xFFFFFFFF, call.arguments[1])
+        return mapped_at(process, value)
+    folder = CURRENT_FOLDER if call.name in BY_PATH else call.arguments[argument - 1] & 0xFFFFFFFF
     with open(f"{process}/mem", "rb", buffering=0) as memory:
-        path = os.fsdecode(os.pread(memory.fileno(), PATH_BYTES_MAX, place & ~(1 << 63)).partition(b"\0")[0])
+        path = os.fsdecode(os.pread(memory.fileno(), PATH_BYTES_MAX, value & ADDRESS_BITS).partition(b"\0")[0])
     start = "root" if path.startswith("/") else "cwd" if folder == CURRENT_FOLDER else f"fd/{folder}"
-    descriptor = os.open(f"{process}/{start}/{path}", os.O_PATH | os.O_NOFOLLOW)
+    path = f"{process}/{start}/{path}"
+    if name not in CREATING:
+        return resolved(path)
+    if os.path.lexists(path):
+        raise FileExistsError
+    parent, new = os.path.split(path.rstrip("/"))
+    return os.path.join(resolved(f"{parent}/"), new)
+
+
+def resolved(path: str) -> str:
+    """Return the absolute path of a file that exists. A link at its end is not followed."""
+    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW)
     try:
         return os.readlink(f"/proc/self/fd/{descriptor}")
     finally:

@@ -37,7 +37,10 @@ class Program(NamedTuple):
 
 
 def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
-    """Return the files that a process has mapped as code, each with the addresses of all its readable parts."""
+    """Return the files that a process has mapped as code, each with the addresses of all its readable parts.
+
+    Adjacent parts are joined: in a position-independent program, the table ends in the mapping after its own.
+    """
     spans: dict[str, list[tuple[int, int]]] = defaultdict(list)
     code = set()
     with open(f"/proc/{pid}/maps", errors="replace") as maps:
@@ -45,6 +48,8 @@ def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
             if inode != "0" and "r" in rights:
                 file = " ".join((device, inode, *path))
                 start, end = (int(each, 16) for each in span.split("-"))
+                if spans[file] and spans[file][-1][1] == start:
+                    start, _ = spans[file].pop()
                 spans[file].append((start, end))
                 code |= {file} if "x" in rights else set()
     return {file: each for file, each in spans.items() if file in code}

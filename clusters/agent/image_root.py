@@ -13,6 +13,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.host_files import BIND_ALL, make_point
+from kingslayer.clusters.agent.owned_mounts import show_as_owned
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rights import as_server, server_user
 from kingslayer.clusters.agent.volume import call
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 CHANGES = ".kingslayer-image"
 """In the node's folder: what the server has changed in its image."""
+USER = "kingslayer"
 NEW_MOUNTS, NEW_HOSTNAME = 0x00020000, 0x04000000  # CLONE_NEWNS, CLONE_NEWUTS
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
 READ_ONLY = frozenset(
@@ -29,7 +31,7 @@ READ_ONLY = frozenset(
     for above in ("", "/usr", "/usr/local")
     for name in ("bin", "sbin", "lib", "lib64", "libexec", "include", "share")
 )
-"""Folders that the server cannot change. They are most of an image, so leaving them out makes the start quick."""
+"""`give_folders` leaves these out. They are most of an image, so that makes the start quick."""
 
 
 def spawn_in(machine: Machine, root: dict[str, Any], argv: list[str], **options: Any) -> subprocess.Popen[bytes]:
@@ -78,13 +80,20 @@ def enter(root: dict[str, Any], folder: str, ip: str) -> None:
     change_to_writable(root["folder"], folder)
     os.chroot(".")  # from here on, no link of the image leads out of it
     workdir = root["workdir"] or folder
-    for path in ("/proc", "/etc", "/tmp", workdir):  # noqa: S108 (the image's own)
+    for path in sorted(root["tmpfs"]):
+        os.makedirs(path, exist_ok=True)
+        call("mount", b"tmpfs", path.encode(), b"tmpfs", 0, None)
+    for path in ("/proc", "/etc", "/tmp", workdir, *root["volumes"]):  # noqa: S108 (the image's own)
         os.makedirs(path, exist_ok=True)
     for inside in sources:
         make_point(inside, is_folder=is_folder[inside])
-    for top in ("/", workdir):
+    for top in ("/", workdir, *root["volumes"]):
         give_folders(top)
+    for path in (*root["volumes"], *root["tmpfs"]):
+        if any(path.startswith(f"{inside}/") for inside in root["mounts"]):  # that mount would hide it
+            held[path] = os.open(path, os.O_PATH)
     write_hosts({"localhost": "127.0.0.1", socket.gethostname(): ip, **root["hosts"]})
+    name_user(folder)
     os.fchdir(proc)  # the only name that the outer /proc still has is "."
     call("mount", b".", b"/proc", None, BIND_ALL, None)
     for inside, descriptor in sorted(held.items()):
@@ -96,6 +105,9 @@ def change_to_writable(image: str, folder: str) -> None:
     """Change the current folder to a writable view of the image: an overlay, or a copy where there can be none."""
     changes = own_folder(folder, CHANGES)
     upper, work, merged = (own_folder(changes, name) for name in ("upper", "work", "merged"))
+    if server_user() != os.getuid():
+        with contextlib.suppress(OSError):  # then the server gets only the folders
+            show_as_owned(image, server_user())
     lower = f"/proc/self/fd/{os.open(image, os.O_PATH)}"  # its path may have commas
     options = f"lowerdir={lower},upperdir={upper},workdir={work}"
     if server_user() == os.getuid():  # a user namespace
@@ -132,6 +144,19 @@ def give_folders(top: str) -> None:
         folders[:] = [name for name in folders if os.path.join(place, name) not in READ_ONLY]
         if os.stat(place).st_uid != server_user():
             os.chown(place, server_user(), -1)
+
+
+def name_user(home: str) -> None:
+    """Add the server's user and group to the image's lists, unless they have a name there."""
+    number = server_user()
+    for path, rest in (("/etc/passwd", f"{number}::{home}:/bin/sh"), ("/etc/group", "")):
+        with open(path, "ab+") as file:
+            file.seek(0)
+            known = file.read()
+            if not any(line.split(b":")[2:3] == [b"%d" % number] for line in known.splitlines()):
+                file.write((b"\n" if known[-1:].strip() else b"") + os.fsencode(f"{USER}:x:{number}:{rest}\n"))
+                file.flush()
+                os.fsync(file.fileno())  # a power failure must not leave half a line
 
 
 def write_hosts(addresses: dict[str, str]) -> None:

@@ -22,6 +22,11 @@ class Refused(Exception):
     """The agent cannot do what was asked. The message is sent to the harness."""
 
 
+def linux_version() -> tuple[int, ...]:
+    """Return the first two numbers of the kernel's version."""
+    return tuple(int(each) for each in os.uname().release.split(".")[:2] if each.isdigit())
+
+
 def parse_stat(line: str) -> tuple[int, str]:
     """Return the parent's pid and the state letter from a line of /proc/PID/stat.
 

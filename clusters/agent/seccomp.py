@@ -21,7 +21,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.connections import Connections
-from kingslayer.clusters.agent.processes import LIBC, Refused
+from kingslayer.clusters.agent.processes import LIBC, Refused, linux_version
 from kingslayer.clusters.agent.rights import spawn
 
 if TYPE_CHECKING:
@@ -35,13 +35,15 @@ NUMBERS: dict[str, tuple[int, ...]] = {
     "fsync": (74, 82), "fdatasync": (75, 83), "sync_file_range": (277, 84), "msync": (26, 227), "sync": (162, 81),
     "syncfs": (306, 267), "truncate": (76, 45), "ftruncate": (77, 46), "fallocate": (285, 47), "renameat": (264, 38),
     "renameat2": (316, 276), "unlinkat": (263, 35), "rename": (82,), "unlink": (87,), "rmdir": (84,),
-    "seccomp": (317, 277),
+    "io_submit": (209, 2), "copy_file_range": (326, 285), "sendfile": (40, 71), "splice": (275, 76), "link": (86,),
+    "linkat": (265, 37), "symlink": (88,), "symlinkat": (266, 36), "mkdir": (83,), "mkdirat": (258, 34), "open": (2,),
+    "openat": (257, 56), "creat": (85,), "seccomp": (317, 277),
 }  # fmt: skip
-STREAMED = ("write", "writev")
+STREAMED = ("write", "writev", "sendfile")
 """The calls that servers also use for sockets and for what they print."""
 LINUX_MIN = (5, 5)  # before it, the agent cannot let a call go on
 SET_MODE_FILTER, GET_NOTIF_SIZES, NEW_LISTENER = 1, 3, 8
-LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, RETURN = 0x20, 0x15, 0x25, 0x06
+LOAD, JUMP_IF_EQUAL, JUMP_IF_MORE, JUMP_IF_SET, RETURN = 0x20, 0x15, 0x25, 0x45, 0x06
 NUMBER_AT, ARCHITECTURE_AT, FIRST_ARGUMENT_AT = 0, 4, 16  # in struct seccomp_data
 ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
 CALL = struct.Struct("QI4xi12xQ40x")  # struct seccomp_notif: the call's id, the thread, its number, its first argument
@@ -51,6 +53,12 @@ ANSWER, GO_ON = struct.Struct("QqiI"), 1  # struct seccomp_notif_resp: the call'
 RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
 ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
 STDERR = 2
+CONDITIONS = {
+    **dict.fromkeys(STREAMED, (0, JUMP_IF_MORE, STDERR)),  # what the server prints is no data
+    "open": (1, JUMP_IF_SET, os.O_TRUNC),
+    "openat": (2, JUMP_IF_SET, os.O_TRUNC),
+}
+"""The calls that are reported only if an argument passes a test: the argument's index, the test, and its operand."""
 LOOK_S = 0.1
 
 
@@ -202,8 +210,7 @@ def meanwhile(function: Callable[[], None]) -> Iterator[None]:
 
 def is_possible() -> bool:
     """Return whether this kernel can ask the agent about system calls, and let them go on."""
-    release = tuple(int(each) for each in platform.release().split(".")[:2] if each.isdigit())
-    if platform.machine() not in MACHINES or release < LINUX_MIN:
+    if platform.machine() not in MACHINES or linux_version() < LINUX_MIN:
         return False
     sizes = ctypes.create_string_buffer(6)
     return not seccomp(GET_NOTIF_SIZES, 0, sizes) and sizes.raw == struct.pack("HHH", CALL.size, ANSWER.size, 64)
@@ -217,21 +224,20 @@ def number_of(name: str) -> int | None:
 
 def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
     """In a child: filter these calls of this process and its descendants, and send the listener to the agent."""
-    count = len(names)
+    allow, notify = (RETURN, 0, 0, ALLOW), (RETURN, 0, 0, NOTIFY)
     program = [  # a jump says how many lines it skips: if its condition holds, and if not
         (LOAD, 0, 0, ARCHITECTURE_AT),
-        (JUMP_IF_EQUAL, 0, count + 1, MACHINES[platform.machine()][1]),
+        (JUMP_IF_EQUAL, 1, 0, MACHINES[platform.machine()][1]),
+        allow,
         (LOAD, 0, 0, NUMBER_AT),
-        *(
-            (JUMP_IF_EQUAL, count - at + (0 if name in STREAMED else 2), 0, number)
-            for at, (number, name) in enumerate(names.items())
-        ),
-        (RETURN, 0, 0, ALLOW),
-        (LOAD, 0, 0, FIRST_ARGUMENT_AT),
-        (JUMP_IF_MORE, 0, 1, STDERR),  # what the server prints is no data
-        (RETURN, 0, 0, NOTIFY),
-        (RETURN, 0, 0, ALLOW),
     ]
+    for number, name in names.items():
+        lines = [notify]
+        if name in CONDITIONS:
+            argument, jump, operand = CONDITIONS[name]
+            lines = [(LOAD, 0, 0, FIRST_ARGUMENT_AT + 8 * argument), (jump, 0, 1, operand), notify, allow]
+        program += [(JUMP_IF_EQUAL, 0, len(lines), number), *lines]
+    program.append(allow)
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *line) for line in program))
     filters = ctypes.create_string_buffer(struct.pack("HxxxxxxQ", len(program), ctypes.addressof(code)))
     descriptor = seccomp(SET_MODE_FILTER, NEW_LISTENER, filters)

@@ -20,7 +20,9 @@ from kingslayer.clusters.agent.ptrace import peek
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.seccomp import Call
 
-WRITES = ("write", "writev", "pwrite", "pwritev", "pwritev2")
+WRITES = ("write", "writev", "pwrite", "pwritev", "pwritev2", "aio_write", "aio_writev")
+"""The writes that can be torn. Those of Linux AIO are requests in an io_submit, with the arguments of pwritev2."""
+WITH_FLAGS = ("pwritev2", "aio_write", "aio_writev")
 SECTOR_BYTES = 512
 BYTES_MAX = 16 << 20  # of a longer write, only the beginning is looked at
 PIECES_MAX = 1024
@@ -37,8 +39,8 @@ class Write:
 
     def __init__(self, call: Call) -> None:
         descriptor, place, count, offset, _, flags = call.arguments
-        self.offset = offset if call.name.startswith("p") and offset < 1 << 63 else None
-        self.appends = call.name == "pwritev2" and bool(flags & APPENDS)
+        self.offset = offset if call.name not in ("write", "writev") and offset < 1 << 63 else None
+        self.appends = call.name in WITH_FLAGS and bool(flags & APPENDS)
         self.data = b""
         with open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
             memory, pieces = file.fileno(), [(place, count)]

@@ -4,7 +4,8 @@ Each action stays within what a machine may do to a correct server:
 
 - kill, power: as in the families of these names. The held call never happens.
 - tear: the power fails when all earlier writes, and the first sectors of this one, have reached the disk.
-- fail: the call returns EIO and does nothing. The server may end or give up, so the heal starts it again.
+- fail: the call returns EIO and does nothing. The server may end or give up, so the heal starts it again. Linux AIO
+  reports a disk's errors in another way, so its requests never fail.
 - delay: the disk is slow.
 """
 

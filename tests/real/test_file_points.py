@@ -68,17 +68,60 @@ while True:
     open("new", "w").close()
     os.rename("new", "snapshot")
 """
+COPIER = """
+import os, socket, time
+os.makedirs("data/sub/")
+os.makedirs("data", exist_ok=True)
+with open("data/source", "wb") as file:
+    file.write(b"abc")
+source, copy = os.open("data/source", os.O_RDONLY), os.open("data/copy", os.O_WRONLY | os.O_CREAT)
+os.copy_file_range(source, copy, 1)
+os.sendfile(copy, source, None, 1)
+out, into = os.pipe()
+os.splice(source, into, 1)
+os.splice(out, copy, 1)
+ours, theirs = socket.socketpair()
+os.sendfile(ours.fileno(), source, 0, 1)
+os.link("data/copy", "data/hard")
+os.link("data/copy", "sub/hard", dst_dir_fd=os.open("data", os.O_RDONLY))
+os.symlink("copy", "data/soft")
+open("data/source", "w")
+print("done", flush=True)
+time.sleep(600)
+"""
+SUBMITTER = """
+import ctypes, os, platform, struct, time
+setup, events, submit = {"x86_64": (206, 208, 209), "aarch64": (0, 4, 2)}[platform.machine()]
+call, context, kept = ctypes.CDLL(None).syscall, ctypes.c_ulong(), []
+def place(data):
+    kept.append(ctypes.create_string_buffer(data))
+    return ctypes.addressof(kept[-1])
+def request(opcode, buffer=0, size=0, offset=0, flags=0):
+    return place(struct.pack("QIIHhIQQqQII", 0, 0, flags, opcode, 0, log, buffer, size, offset, 0, 0, 0))
+def do(*requests):
+    assert call(submit, context, len(requests), struct.pack(f"{len(requests)}Q", *requests)) == len(requests)
+    assert call(events, context, len(requests), 4, ctypes.create_string_buffer(128), None) == len(requests)
+os.mkdir("data")
+log = os.open("data/log-0001", os.O_RDWR | os.O_CREAT)
+assert call(setup, 4, ctypes.byref(context)) == 0
+assert call(submit, context, 1, None) == -1
+do(request(0, place(b"read"), 4), request(1, place(b"a" * 300), 300), request(3))
+do(request(1, place(b"b" * 300), 300, flags=os.RWF_APPEND))
+do(request(8, place(struct.pack("QQ", place(b"c" * 250), 250) * 2), 2, 600), request(2))
+print("done", flush=True)
+time.sleep(600)
+"""
 WRITE = "write of data/log-*"
 A, B, C = (letter * 300 for letter in (b"a", b"b", b"c"))
 PATIENCE_S = 30
 
 
-async def struck(node: Node, action: str, nth: int, hold_ms: float = 10) -> None:
+async def struck(node: Node, action: str, nth: int, hold_ms: float = 10, program: str = WRITER) -> None:
     """Start the writer on an empty node, and wait until it is held in a write."""
     await node.wipe()
     await node.file_points.watch("")
     await node.file_points.arm(action, hold_ms, nth, WRITE, [], [])
-    await node.start(["python3", "-ISc", WRITER])
+    await node.start(["python3", "-ISc", program])
 
     async def is_held() -> bool:
         return await node.file_points.hit() is not None
@@ -98,6 +141,17 @@ async def outcome(node: Node) -> tuple[Hit, bytes, bytes]:
     hit = await node.file_points.hit()
     assert hit
     return hit, await node.read("data/log-0001"), await node.read("server.log")
+
+
+async def visits(node: Node, program: str) -> dict[str, int]:
+    """Run a program until it is done, and return how often it has visited each site."""
+    await node.start(["python3", "-ISc", program])
+
+    async def is_done() -> bool:
+        return b"done" in await node.read("server.log")
+
+    await until(is_done, "the program is done", PATIENCE_S)
+    return {name: site.visits for name, site in (await node.file_points.sites()).items()}
 
 
 async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
@@ -120,6 +174,7 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
     assert (hit.held_ms >= 100, data, said) == (True, A + B + C, b"done\n")
     assert (await node.file_points.sites())[WRITE].actions == {"delay"}
     assert {name: (site.visits, site.hits) for name, site in (await node.file_points.sites()).items()} == {
+        "mkdir of data": (1, 0),
         "write of data/*.tmp": (1, 0),
         "rename of data/*.tmp": (1, 0),
         "msync of data/old": (1, 0),
@@ -130,14 +185,7 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
     }
 
     await node.wipe()
-    await node.start(["python3", "-ISc", REUSER])  # a file gets the number of an old connection
-
-    async def is_done() -> bool:
-        return b"done" in await node.read("server.log")
-
-    await until(is_done, "the file is written", PATIENCE_S)
-    sites = await node.file_points.sites()
-    assert {name: site.visits for name, site in sites.items()} == {"fsync of log": 1, "write of log": 1}
+    assert await visits(node, REUSER) == {"fsync of log": 1, "write of log": 1}  # a file reuses a socket's number
 
     await node.wipe()
     with pytest.raises(ClusterError, match="No such file"):  # the child reports that by a write
@@ -147,6 +195,38 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
 def test_each_action_leaves_what_it_says(on_backend: Callable[..., Any]) -> None:
     """The held call is lost, torn at a sector, refused or late, and all others happen. Only data files are sites."""
     on_backend(every_action, nodes=1, parts=["file_points", "flush_delay"])
+
+
+async def other_calls(_: Backend, nodes: Sequence[Node]) -> None:
+    (node,) = nodes
+    once = ["mkdir of data", "mkdir of data/sub", "write of data/source", "truncate of data/source"]
+    once += ["link of data/hard", "link of data/sub/hard", "link of data/soft"]
+    assert await visits(node, COPIER) == dict.fromkeys(once, 1) | {"write of data/copy": 3}
+    assert await node.read("data/copy") == b"abc"
+
+
+def test_copies_links_folders_and_truncating_opens_are_sites(on_backend: Callable[..., Any]) -> None:
+    """A call is none if it only reads a data file, or would create a folder that exists."""
+    on_backend(other_calls, nodes=1, parts=["file_points"])
+
+
+async def asynchronous_writes(_: Backend, nodes: Sequence[Node]) -> None:
+    (node,) = nodes
+    for action, nth, left in (("kill", 2, A), ("tear", 1, A + B[:212]), ("tear", 2, A + B + b"c" * 424)):
+        await struck(node, action, nth, program=SUBMITTER)
+        hit, data, said = await outcome(node)
+        assert (hit.action, data, said) == (action, left, b"")
+
+    await node.wipe()
+    await node.file_points.arm("fail", 0, 1, WRITE, [], [])
+    once = ("mkdir of data", "fdatasync of data/log-*", "fsync of data/log-*")
+    assert await visits(node, SUBMITTER) == dict.fromkeys(once, 1) | {WRITE: 3}
+    assert await node.file_points.hit() is None
+
+
+def test_requests_of_linux_aio_are_sites(on_backend: Callable[..., Any]) -> None:
+    """A write is lost, or torn where it would have gone. It never fails: no disk makes io_submit return EIO."""
+    on_backend(asynchronous_writes, nodes=1, parts=["file_points"])
 
 
 async def rare_work(_: Backend, nodes: Sequence[Node]) -> None:

@@ -17,6 +17,7 @@ from kingslayer.clusters.packages.foreign_image import unpack_image
 from tests.real.web_containers import IMAGE, ensure_image
 
 pytestmark = pytest.mark.docker
+SHIPPED = "/usr/share/doc/busybox-static/copyright"
 
 
 @pytest.fixture(scope="module")
@@ -64,6 +65,27 @@ def test_a_server_lives_in_its_image(on_backend: Callable[..., Any], busybox: Pa
     shown.chmod(0o644)
     on_backend(lives_in_its_image, busybox, shown, nodes=2, paths=[busybox, shown], parts=())
     assert not (busybox / "data").exists()
+
+
+async def owns_its_image(backend: Backend, nodes: Sequence[Node], folder: Path, shown: Path) -> None:
+    (node,) = nodes
+    volumes = ("/data", "/usr/share/db/data", "/conf/state")
+    root = Root(str(folder), "/", mounts={"/conf": str(shown)}, volumes=volumes, tmpfs=("/run", "/tmp"))
+    files = " ".join(f"{each}/a" for each in (*volumes, *root.tmpfs))
+    assert await said(node, root, f"touch {files} && echo x >> {SHIPPED} && chmod 600 {SHIPPED}") == []
+    assert await said(node, root, f"ls {files} 2>/dev/null; tail -1 {SHIPPED}") == [*sorted(files.split()[:3]), "x"]
+    names = await said(node, root, "whoami; id -gn; cut -d: -f1 /etc/passwd")
+    assert names == ["kingslayer"] * 3
+
+
+def test_a_server_has_its_volumes_its_files_and_a_name(
+    on_backend: Callable[..., Any], busybox: Path, tmp_path: Path
+) -> None:
+    """A volume survives a kill, also inside a mounted folder, and a tmpfs does not. The host's files do not change."""
+    (tmp_path / "conf/state").mkdir(parents=True)
+    before = (busybox / SHIPPED[1:]).read_bytes()
+    on_backend(owns_its_image, busybox, tmp_path / "conf", nodes=1, paths=[busybox, tmp_path / "conf"], parts=())
+    assert ((busybox / SHIPPED[1:]).read_bytes(), list((tmp_path / "conf/state").iterdir())) == (before, [])
 
 
 async def loses_what_it_did_not_flush(backend: Backend, nodes: Sequence[Node], folder: Path) -> None:

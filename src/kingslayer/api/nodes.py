@@ -88,6 +88,8 @@ class Root(NamedTuple):
         hostname: "" keeps the node's.
         hosts: addresses by name, for the image's /etc/hosts.
         mounts: paths that the node can read, by their place in the image.
+        volumes: folders that exist and belong to the server, even if the image lacks them.
+        tmpfs: folders that are in memory, and empty at each start.
     """
 
     folder: str
@@ -95,6 +97,8 @@ class Root(NamedTuple):
     hostname: str = ""
     hosts: Mapping[str, str] = {}
     mounts: Mapping[str, str] = {}
+    volumes: Sequence[str] = ()
+    tmpfs: Sequence[str] = ()
 
 
 class Node(BasicNode, Parts, Protocol):
