@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from kingslayer.api.errors import UsageError
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.installed import Installed
 
@@ -36,6 +37,7 @@ def content_name(kind: str, files: Sequence[Path]) -> str:
     return f"{kind}-{hashlib.sha256(os.fsencode(content)).hexdigest()[:16]}"
 
 
+@answered_by_caller
 def copy_binary(path: Path) -> Installed:
     """Return a copy of a program that runs on any node. A script stays in its place, and needs its interpreter there.
 

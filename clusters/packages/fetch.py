@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.clusters.cache import cache_folder, locked
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.sources import NotPublished, Source, SourceError, run
 from kingslayer.clusters.packages.unpack import unpack
@@ -45,6 +46,7 @@ class Server(NamedTuple):
     sources: Sequence[Source]
 
 
+@answered_by_caller
 def ensure(server: Server) -> Path:
     """Return the folder with a server's files in the cache, after fetching them if they are missing.
 

@@ -22,6 +22,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.clusters.backends import engine, engine_runs, leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.fetch import progress
 from kingslayer.clusters.packages.sources import SourceError, go_machine, run
@@ -56,6 +57,7 @@ class Image(NamedTuple):
         return None
 
 
+@answered_by_caller
 def unpack_image(name: str) -> Image:
     """Return an image of the Docker engine, after unpacking it into the cache if it is new. It is never pulled.
 

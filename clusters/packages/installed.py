@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from types import MappingProxyType
 from typing import NamedTuple
 
 from kingslayer.api.nodes import Root
@@ -22,5 +21,5 @@ class Installed(NamedTuple):
 
     paths: tuple[Path, ...]
     command: tuple[str, ...]
-    environment: Mapping[str, str] = MappingProxyType({})
+    environment: Mapping[str, str] = {}
     root: Root | None = None

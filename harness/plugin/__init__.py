@@ -157,7 +157,8 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     config: pytest.Config = request.config
     if (session := config.stash.get(_SESSION, None)) is None:
         return functools.partial(_without_cluster, request)
-    request.getfixturevalue("cluster")
+    if session.has_machines:
+        request.getfixturevalue("cluster")
     return session.runner(request.node)
 
 

@@ -94,8 +94,15 @@ class ClusterSession:
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
         self._cluster = StandingCluster(session, config, store, Log(), parts)
 
+    @property
+    def has_machines(self) -> bool:
+        """Whether its runs share machines that tests can reach. In a sandbox, each run has its own."""
+        return self._session.sandbox is None
+
     def bring_up(self) -> StandingCluster:
         """Start the machines. If that fails, no test can run, so the session ends."""
+        if not self.has_machines:
+            pytest.skip(f"the fixture cluster cannot reach the nodes ({self._session.describe()}); run_workload can")
         try:
             self._cluster.up()
         except HarnessError as error:
@@ -131,7 +138,7 @@ class ClusterSession:
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
-        config, backend = self.config, self._session.backend.describe()
+        config, backend = self.config, self._session.describe()
         nodes = amount(config.nodes, "node")
         return f"cluster: {config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
 
@@ -191,7 +198,7 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
         values = options.of_runs(pytest_config) | ({} if seed is None else {"seed": seed})
         config = configure(options.system(pytest_config), values)
         plan_run(config)  # wrong names of faults are reported before anything starts
-        session = Session.open(config, Log())
+        session = Session.open(config, Log(), is_local=False)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:

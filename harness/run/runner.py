@@ -173,9 +173,7 @@ class Run:
         self.observer.phase("checking the history")
         with computing():
             result = self._judge(record)
-        if result.summary.verdict == "invalid":
-            with self.stop.on_error():
-                await self.briefly(self.subject.keep_evidence(self))
+        await self.keep_evidence(is_invalid=result.summary.verdict == "invalid")
         with computing():
             self._conclude(result)
         return result
@@ -186,25 +184,32 @@ class Run:
             async with AsyncExitStack() as stack:
                 with booting():
                     started = await stack.enter_async_context(self.subject.running(self))
-                record = self._store_record(self._describe(started))
+                record = self.store_record(self._describe(started))
                 with self.stop.on_error():
                     await self._drive(started)
             with self.stop.on_error():
                 self._record_end()
                 if self.subject.schedule != record.schedule:
-                    record = self._store_record(replace(record, schedule=self.subject.schedule))
+                    record = self.store_record(replace(record, schedule=self.subject.schedule))
         finally:
             if "recorder" in vars(self):
                 with self.stop.on_error():
                     self.recorder.close()
         return record
 
+    async def keep_evidence(self, *, is_invalid: bool) -> None:
+        """Let the subject store what it keeps only of an invalid run."""
+        if is_invalid:
+            with self.stop.on_error():
+                await self.briefly(self.subject.keep_evidence(self))
+
     async def briefly(self, work: Coroutine[Any, Any, object]) -> None:
         """Await `work`. Once the run is stopped, it gets little time."""
         with suppress(Interrupted):
             await unless(self.stop, work, last=True)
 
-    def _store_record(self, record: RunRecord) -> RunRecord:
+    def store_record(self, record: RunRecord) -> RunRecord:
+        """Write run.json and schedule.json, and return the record."""
         self.folder.write_json(files.RUN, record)
         self.folder.write_json(files.SCHEDULE, record.schedule)
         return record

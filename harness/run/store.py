@@ -103,6 +103,14 @@ class RunFolder:
             raise _cannot_write(path, error) from error
         return path
 
+    def append(self, name: str, data: bytes) -> None:
+        """Add data to the end of a file of the run. It raises what `write` does."""
+        try:
+            with (self.path / name).open("ab") as file:
+                file.write(data)
+        except OSError as error:
+            raise _cannot_write(self.path / name, error) from error
+
     def write_json(self, name: str, value: Any) -> Path:
         """Write a struct as indented JSON that says its format, and return the path."""
         return self.write(name, msgspec.json.format(stamped(value), indent=2) + b"\n")

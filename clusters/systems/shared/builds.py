@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Root
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.binaries import copy_binary, sha256
 from kingslayer.clusters.packages.foreign_image import Image, container, unpack_image
 from kingslayer.clusters.packages.installed import Installed
@@ -62,6 +63,7 @@ class Program:
     answer: str
     version: str = VERSION
 
+    @answered_by_caller
     def binary(self, name: str) -> Build:
         """Return the build in a file, which may also be a command on the PATH.
 
@@ -74,6 +76,7 @@ class Program:
         told = _ask_here(name, digest, (*installed.command, *self.question), tuple(installed.environment.items()))
         return Build("binary", name, digest, self._version(name, told), installed)
 
+    @answered_by_caller
     def image(self, name: str) -> Build:
         """Return the build in an image of the Docker engine.
 

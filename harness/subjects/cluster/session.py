@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -18,8 +18,13 @@ from kingslayer.api.protocols import Backend, HasUpgrades, System
 from kingslayer.api.system_info import info_of, misspellings
 from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.clusters.backends.choice import choose_backend
+from kingslayer.clusters.cache import cache_folder
+from kingslayer.clusters.packages import answers
+from kingslayer.harness.places.caller import SandboxedRun
+from kingslayer.harness.places.files import user_files
+from kingslayer.harness.places.sandbox import Job, Sandbox, sandbox_of
 from kingslayer.harness.run.observer import Observer, Quiet, Result
-from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
 from kingslayer.harness.signals.interrupt import certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
@@ -36,6 +41,7 @@ from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
 
 _log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 SYSTEM_MEMBERS: Final = ("name", "version", "backends", "facets", "logs", "install", "boot", "start", "ready")
 
@@ -56,30 +62,43 @@ class Session:
         system: the system under test; its files are installed on this host.
         backend: where its nodes run.
         paths: files that every node must be able to read.
+        sandbox: in which its runs are done; None if this process does them.
     """
 
     system: System
     backend: Backend
     paths: tuple[Path, ...]
+    sandbox: Sandbox | None = None
 
     @classmethod
-    def find(cls, config: RunConfig) -> Session:
-        """Find system and backend, and install nothing. It raises what `open` does."""
+    def find(cls, config: RunConfig, *, is_local: bool = False, backend: Backend | None = None) -> Session:
+        """Find system and backend, and install nothing. It raises what `open` does.
+
+        Args:
+            config: of a run.
+            is_local: this process must reach the nodes, so no sandbox is chosen.
+            backend: is taken as it is.
+        """
         if config.nodes < 1:
             raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
         read_options(config.given(), any_time=True)  # a RunConfig that a program made has passed no other check
         allow_open_files(config)
         system = _conforming(system_of(config), config.system)
         _check_info(config, system)
-        backend = choose_backend(config.backend, system, secrets.token_hex(4), config.hosts)
+        sandbox = None if is_local or backend else sandbox_of(config, system)
+        if backend is None:
+            run_id = secrets.token_hex(4)
+            backend = sandbox.backend if sandbox else choose_backend(config.backend, system, run_id, config.hosts)
         if not (config.rate or info_of(system).has_programs):
             what = f"--rate 0 would never end, because the operations of {system.name} take no virtual time"
             raise UsageError(what, "give a rate, such as --rate 1000")
-        return cls(system, backend, ())
+        return cls(system, backend, (), sandbox)
 
     @classmethod
-    def open(cls, config: RunConfig, observer: Observer) -> Session:
-        """Find system and backend, and install the system's files on this host.
+    def open(
+        cls, config: RunConfig, observer: Observer, *, is_local: bool = True, backend: Backend | None = None
+    ) -> Session:
+        """Find system and backend as `find` does, and install the system's files on this host.
 
         Call it before the process has an event loop or a second thread: some backends change the whole process.
 
@@ -87,9 +106,9 @@ class Session:
             UsageError: a name or an option is wrong.
             ClusterError: no backend works, the system cannot be installed, or too few files may be open.
         """
-        found = cls.find(config)
+        found = cls.find(config, is_local=is_local, backend=backend)
         system, backend = found.system, found.backend
-        observer.phase(f"testing {system.name} {system.version}, backend {backend.describe()}")
+        observer.phase(f"testing {system.name} {system.version}, backend {found.describe()}")
         for name, meant in misspellings(system).items() if is_users(system) else ():
             what = f"{type(system).__name__}.{name} is ignored"
             observer.warn(f"{what}; if you mean {meant}, write `info = SystemInfo({meant}=…)` in the class")
@@ -99,8 +118,12 @@ class Session:
             raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
         if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
             paths = [*paths, *run_loop(system.install_next())]
-        backend.enter()
-        return cls(system, backend, tuple(dict.fromkeys(paths)))
+        (found.sandbox or backend).enter()
+        return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox)
+
+    def describe(self) -> str:
+        """Return one line about where the nodes run."""
+        return (self.sandbox or self.backend).describe()
 
     def left_out(self, config: RunConfig) -> dict[str, str]:
         """Return the families that groups leave out, each with the reason. A system's `not_in_all` adds its own."""
@@ -136,6 +159,29 @@ class Session:
         check_possible(schedule, config, self.backend, self.system)
         _tell_faults(config, schedule, missing, observer)
         return schedule
+
+    def parts(self, prepared: Prepared) -> frozenset[str]:
+        """Return the parts that the nodes must have for the faults of a run."""
+        return parts_for(families_of(prepared.schedule), self.backend.lacks)
+
+    def perform(self, prepared: Prepared, observer: Observer, work: Callable[[Subject, Stop], Awaitable[T]]) -> T:
+        """Start the machines, do some work with the subject of a run, and remove them. A signal sets the Stop.
+
+        A sandbox starts its machines itself.
+        """
+        config = prepared.config
+
+        async def whole() -> T:
+            stop = Stop()
+            with stopped_by_signals(stop, observer.warn, may_block_s(self.system)):
+                if self.sandbox:
+                    unused = Cluster(self.backend, self.system, config.node_names())
+                    return await work(ClusterSubject(unused, *prepared), stop)
+                observer.phase(f"starting {amount(config.nodes, 'node')}")
+                async with self.cluster(config, stop, self.parts(prepared)) as cluster:
+                    return await work(ClusterSubject(cluster, *prepared), stop)
+
+        return run_loop(whole(), None if self.sandbox else self.backend.new_loop(config.seed))
 
     @asynccontextmanager
     async def cluster(self, config: RunConfig, stop: Stop, parts: Collection[str] = ()) -> AsyncIterator[Cluster]:
@@ -321,15 +367,27 @@ def run(
     told = Quiet(_log.warning) if observer is None else observer
     plan_run(config)  # report a mistake before anything is installed
     _workload(config)
-    session = Session.open(config, told)
+    with answers.recorded() as answered:
+        session = Session.open(config, told, is_local=False)
     prepared = session.prepare(config, told)
 
-    async def whole() -> Result:
-        stop = Stop()
-        with stopped_by_signals(stop, told.warn, may_block_s(session.system)):
-            told.phase(f"starting {amount(config.nodes, 'node')}")
-            parts = parts_for(families_of(prepared.schedule), session.backend.lacks)
-            async with session.cluster(config, stop, parts) as cluster:
-                return await Run(ClusterSubject(cluster, *prepared), Path(store), told, stop, has_report).execute()
+    async def execute(subject: Subject, stop: Stop) -> Result:
+        if session.sandbox is None:
+            return await Run(subject, Path(store), told, stop, has_report).execute()
+        job = _job(session, prepared, Path(store), answered)
+        return await SandboxedRun(subject, Path(store), told, stop, has_report).execute_in(session.sandbox, job)
 
-    return run_loop(whole(), session.backend.new_loop(config.seed))
+    return session.perform(prepared, told, execute)
+
+
+def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
+    """Return what the sandbox of a session needs for a run."""
+    return Job(
+        config=prepared.config,
+        folder=str(Path.cwd()),
+        cache=str(cache_folder().parent),
+        server_files=tuple(map(str, session.paths)),
+        user_files=tuple(map(str, user_files(prepared.config, store))),
+        parts=tuple(sorted(session.parts(prepared))),
+        answers=answers.encode(answered),
+    )

@@ -17,6 +17,7 @@ from kingslayer import nemesis
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.api.protocols import Backend, Node, System
 from kingslayer.compat import forwarding
+from kingslayer.harness.places.sandbox import sandbox_of
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import alarms_end, all_end, may_block_s, stopped_by_signals
@@ -24,6 +25,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.subjects.cluster.session import run as run_alone
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import RunConfig
@@ -133,6 +135,8 @@ class StandingCluster:
         Raises:
             HarnessError: see Session.prepare and Run.execute.
         """
+        if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
+            return run_alone(config, self._store, self._observer)
         prepared = self._session.prepare(config, self._observer)
         config = prepared.config
         self._equip(families_of(prepared.schedule))

@@ -1,0 +1,116 @@
+"""The caller's side of a run in a sandbox: it shows the progress, mirrors the run's folder, and judges the history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+
+import msgspec
+
+from kingslayer.api.errors import ClusterError, InternalError
+from kingslayer.clusters.backends.programs import Program
+from kingslayer.harness.places import messages
+from kingslayer.harness.places.messages import Begun, Ended, Failure, Piece, Progressed, Recorded, Said
+from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.signals.interrupt import Interrupted, certainly, unless
+from kingslayer.options.config import RunRecord
+
+
+@dataclass
+class SandboxedRun(Run):
+    """A run that a sandbox records. Its subject is never started here; it names the folder and the checkers."""
+
+    _program: Program = field(init=False)
+    _its_folder: str = field(init=False, default="")
+
+    async def execute_in(self, sandbox: Sandbox, job: Job) -> Result:
+        """Do the run in a sandbox. It raises what `execute` does."""
+        async with self._started(sandbox, job) as self._program:
+            passing = asyncio.create_task(self._pass_stop_on())
+            try:
+                return await self.execute()
+            finally:
+                passing.cancel()
+
+    @asynccontextmanager
+    async def _started(self, sandbox: Sandbox, job: Job) -> AsyncIterator[Program]:
+        """Start the sandbox, unless the run is stopped first. No cancellation cuts its removal short."""
+        context = sandbox.started(job)
+        program = await unless(self.stop, context.__aenter__())
+
+        async def remove() -> None:
+            await context.__aexit__(None, None, None)
+
+        try:
+            yield program
+        finally:
+            await certainly(remove())
+
+    async def _pass_stop_on(self) -> None:
+        await self.stop.wait()
+        self._program.write(messages.STOP)
+
+    async def record(self) -> RunRecord:
+        """Mirror what the sandbox records, and return the content of run.json."""
+        recorded = await self._follow()
+        record = self.folder.record()
+        if not isinstance(recorded, Recorded) or record is None:
+            raise InternalError("the sandbox has ended a run that it has not recorded")
+        self.stop.error = None if recorded.failure is None else self._local(recorded.failure).error()
+        if recorded.is_stopped:
+            self.stop.set()
+        here = self.folder.path
+        return self.store_record(msgspec.structs.replace(record, name=here.parent.name, started=here.name))
+
+    async def keep_evidence(self, *, is_invalid: bool) -> None:
+        """Tell the sandbox whether its evidence is wanted, and receive it. Without it, the verdict stands."""
+        self._program.write(messages.KEEP if is_invalid else messages.DONE)
+        if is_invalid:
+            with self.stop.on_error(), suppress(Interrupted):
+                await unless(self.stop, self._follow(), last=True)
+
+    async def _follow(self) -> Recorded | Ended:
+        """Act on the messages of the sandbox until it has recorded the run, or ends.
+
+        Raises:
+            HarnessError: the run has failed before it had a history, or the sandbox is gone.
+        """
+        while (line := await self._program.readline()).endswith(b"\n"):
+            match message := messages.decode(line):
+                case Said(text, is_warning):
+                    (self.observer.warn if is_warning else self.observer.phase)(self._local_text(text))
+                case Progressed(progress):
+                    self.observer.progress(progress)
+                case Begun(path):
+                    self._its_folder = path
+                case Piece():
+                    self._write(message)
+                case Failure():
+                    raise self._local(message).error()
+                case Recorded() | Ended():
+                    return message
+        what = f"the sandbox of the run has ended: {self._program.last_words() or 'it said nothing'}"
+        raise ClusterError(what, "find out what ended it, such as a lack of memory, then run again")
+
+    def _write(self, piece: Piece) -> None:
+        name = PurePosixPath(piece.name)
+        if name.is_absolute() or ".." in name.parts:
+            raise InternalError(f"the sandbox has sent {piece.name!r}, which is no file of a run")
+        if piece.offset:
+            self.folder.append(piece.name, piece.data)
+        else:
+            self.folder.write(piece.name, piece.data)
+
+    def _local(self, failure: Failure) -> Failure:
+        message, hint = map(self._local_text, (failure.message, failure.hint))
+        return msgspec.structs.replace(failure, message=message, hint=hint)
+
+    def _local_text(self, text: str) -> str:
+        """Return a text with the path of this run's folder in place of the sandbox's."""
+        is_named = self._its_folder and self._its_folder in text
+        return text.replace(self._its_folder, str(self.folder.path)) if is_named else text

@@ -1,0 +1,110 @@
+"""The sandbox's side of a run: it records the history, and sends its progress and its files to the caller."""
+
+from __future__ import annotations
+
+import logging
+import os
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from kingslayer.api.protocols import Backend
+from kingslayer.clusters.packages import answers
+from kingslayer.harness.places.messages import Begun, Ended, Failure, Message, Piece, Progressed, Recorded, Said, encode
+from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.run.observer import Progress, Quiet, Result
+from kingslayer.harness.run.runner import Run, Subject
+from kingslayer.harness.run.store import HISTORY
+from kingslayer.harness.signals.computing import computing
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.session import Session
+
+PIECE_BYTES: Final = 1 << 20
+
+
+def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
+    """Record a run. Call it in the main thread, when the job's files are in their places. SIGINT ends the run early.
+
+    Args:
+        job: from the caller.
+        backend: provides the nodes.
+        send: passes a line to the caller. It is called on the event loop, so it should not block.
+        wants_evidence: waits for the answer to Recorded, and returns whether it is KEEP.
+    """
+    store = Path(tempfile.gettempdir(), "kingslayer-store")
+    store.mkdir()
+    (store / "answers").write_bytes(job.answers)
+    os.environ.update({answers.VARIABLE: str(store / "answers"), "XDG_CACHE_HOME": job.cache})
+    os.makedirs(job.folder, exist_ok=True)
+    os.chdir(job.folder)
+    sender = _Sender(send, store)
+    logging.getLogger("kingslayer").addHandler(sender)
+
+    async def record(subject: Subject, stop: Stop) -> None:
+        run = Run(subject, store, sender, stop)
+        await run.record()
+        sender.files()
+        sender.tell(Recorded(stop.is_set(), None if stop.error is None else Failure.of(stop.error)))
+        with computing():
+            is_wanted = wants_evidence()
+        await run.keep_evidence(is_invalid=is_wanted)
+
+    try:
+        session = Session.open(job.config, Quiet(), backend=backend)
+        session.perform(session.prepare(job.config, Quiet()), sender, record)
+    except Exception as error:  # the caller raises it
+        last: Message = Failure.of(error)
+    else:
+        last = Ended()
+    sender.files()
+    sender.tell(last)
+
+
+class _Sender(logging.Handler):
+    """An Observer that passes everything on. With each progress, it sends what is new in the run's folder."""
+
+    def __init__(self, send: Callable[[bytes], None], store: Path) -> None:
+        super().__init__(logging.WARNING)
+        self._send, self._latest = send, store / "latest"
+        self._folder: Path | None = None
+        self._sent: dict[Path, tuple[int, int]] = {}
+
+    def tell(self, message: Message) -> None:
+        if self._folder is None and self._latest.exists():
+            self._folder = self._latest.parent / self._latest.readlink()
+            self._send(encode(Begun(str(self._folder))))
+        self._send(encode(message))
+
+    def phase(self, text: str) -> None:
+        self.tell(Said(text))
+
+    def progress(self, progress: Progress) -> None:
+        self.tell(Progressed(progress))
+        self.files()
+
+    def warn(self, text: str) -> None:
+        self.tell(Said(text, is_warning=True))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.warn(record.getMessage())
+
+    def verdict(self, result: Result) -> None:
+        raise AssertionError("the caller judges the run")
+
+    def files(self) -> None:
+        """Send the files that have changed. The history only grows; any other file is replaced as a whole."""
+        for path in sorted(self._latest.glob("**/[!.]*")):
+            status = path.stat()
+            changed_ns, sent_bytes = self._sent.get(path, (0, 0))
+            if path.is_dir() or (changed_ns, sent_bytes) == (status.st_mtime_ns, status.st_size):
+                continue
+            name = path.relative_to(self._latest).as_posix()
+            with path.open("rb") as file:
+                offset = file.seek(sent_bytes if name == HISTORY else 0)
+                while (data := file.read(PIECE_BYTES)) or not offset:
+                    self.tell(Piece(name, offset, data))
+                    offset += len(data)
+                    if not data:  # an empty file
+                        break
+            self._sent[path] = (status.st_mtime_ns, offset)

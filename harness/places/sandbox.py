@@ -1,0 +1,74 @@
+"""What a sandbox is, and which one a run needs."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from contextlib import AbstractAsyncContextManager
+from importlib import import_module
+from typing import Final
+
+import msgspec
+
+from kingslayer.api.protocols import Backend, System
+from kingslayer.clusters.backends.programs import Program
+from kingslayer.options.config import RunConfig
+
+_PLACES: Final[tuple[str, ...]] = ()
+"""Modules with a function `sandbox_for(config, system)`, which returns a Sandbox or None. The first one is taken."""
+
+
+class Job(msgspec.Struct, frozen=True):
+    """One run for a sandbox. Its files have the same absolute paths there as here, so no option is rewritten.
+
+    Attributes:
+        config: with all defaults filled in.
+        folder, cache: the caller's current folder, and its XDG_CACHE_HOME.
+        server_files: the files and folders that the nodes must be able to read.
+        user_files: those that the harness needs besides, such as a description and its client programs.
+        parts: the parts that the nodes must have for the faults, see parts.Parts.
+        answers: see clusters/packages/answers.py.
+    """
+
+    config: RunConfig
+    folder: str
+    cache: str
+    server_files: tuple[str, ...]
+    user_files: tuple[str, ...]
+    parts: tuple[str, ...]
+    answers: bytes
+
+
+class Sandbox(ABC):
+    """A place that shares no files and no network with this process. It is made anew for each run.
+
+    Attributes:
+        backend: stands for the backend inside while the run is planned. Only its `name` and `lacks` are used.
+    """
+
+    backend: Backend
+
+    @abstractmethod
+    def describe(self) -> str:
+        """Return one line for people, as Backend.describe does."""
+
+    def enter(self) -> None:  # noqa: B027 - it may need nothing
+        """Fetch or build what all runs need, such as an image. It blocks, and logs its progress."""
+
+    @abstractmethod
+    def started(self, job: Job) -> AbstractAsyncContextManager[Program]:
+        """Let a kingslayer with the job's files call `inside.serve`, and remove the sandbox after the block.
+
+        The program's output is what `serve` sends. Its input gets the lines messages.STOP, KEEP and DONE.
+
+        Raises:
+            HarnessError: the sandbox does not start.
+        """
+
+
+def sandbox_of(config: RunConfig, system: System) -> Sandbox | None:
+    """Return the sandbox in which a run of a cluster is done; None if this process does it. This changes nothing.
+
+    Raises:
+        HarnessError: the run needs one that is not possible.
+    """
+    return next(filter(None, (import_module(name).sandbox_for(config, system) for name in _PLACES)), None)
