@@ -83,6 +83,7 @@ class Nats(MemberChanges, UpgradeSystem):
         summary="NATS JetStream: key-value buckets on Raft; reads from the leader or from any replica",
         versions=VERSIONS,
         options={"reads": ("leader", "direct"), "fsync": ("off", "on"), "settings": (*SETTINGS, SMALL)},
+        small={"settings": SMALL},
         not_in_all={"membership": "a change takes NATS up to two elections; ask for it by name"},
     )
     oldest = OLDEST

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.protocols import HasStatus
 from kingslayer.api.system_info import SystemInfo, info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.compat.format_version import stamped
-from kingslayer.harness.batch.hunt import styles
-from kingslayer.harness.batch.hunt.mixes import mix_file
+from kingslayer.harness.batch.hunt.swarm import SETTINGS, Recipe, draw_faults, in_rounds, swarm
 from kingslayer.harness.batch.night.published import why_unpromised
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
@@ -27,22 +27,20 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of
+from kingslayer.harness.subjects.cluster.scenario import why_unfit
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
-from kingslayer.nemesis import FAMILIES, family
+from kingslayer.nemesis import FAMILIES, family, scenarios
 from kingslayer.nemesis.schedule.language import SUFFIX
-from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, plan_run
+from kingslayer.nemesis.schedule.plan import STAY_MIN
+from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, families_of
 from kingslayer.options.config import RunConfig
 
-T = TypeVar("T")
-
-CROWDED: Final = {"op_timeout": (1.0, 8.0, 8.0, 8.0), "concurrency": (6, 20, 20, 60)}
-"""The values where something expires: mostly, clients queue up and wait for longer than their own leases live."""
-WEIGHTS: Final = {"watch": 8, "keyspace": 2, "lock": 3, "queue": 4}
-"""Of workloads; the others have 1. Those that learn each revision notice any write that is lost or repeated."""
 NONE: Final = "none"
-DRAWS_MAX: Final = 50
+DRAWS_MAX: Final = 100
 NODES_WITH_PEERS: Final = 3
+INTERVALS_MIN: Final = 5
+"""A time limit of the user's has room for so many faults."""
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -50,7 +48,8 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         system: as users type it.
-        workloads, faults: the names to choose among. Empty: all that are possible and promised.
+        workloads, faults: the names to choose among; faults are families and scenarios.
+            Empty: all that are possible and promised.
         values: of options that all runs have, by key.
     """
 
@@ -61,10 +60,17 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Choice(NamedTuple):
-    """A run, and its main family of faults."""
+    """A run, and its scenario or its main family of faults."""
 
     config: RunConfig
     main: str
+
+
+class _Turn(NamedTuple):
+    """A scenario or a main family, and the recipe for the rest of its run."""
+
+    main: str
+    recipe: Recipe
 
 
 class Chooser:
@@ -72,7 +78,7 @@ class Chooser:
 
     Attributes:
         base: a run without faults, with the settings that all runs share.
-        workloads, families: among which it chooses.
+        workloads, families, scenarios: among which it chooses.
         left_out: the possible families under which the system promises nothing, each with the reason.
 
     Raises:
@@ -89,7 +95,7 @@ class Chooser:
         self._session = None
         with place.checking():
             self._session = session.Session.find(first)
-        self._varied = [key for key in styles.MIX.values if key not in self._given]
+        self._varied = [key for key in SETTINGS if key not in self._given]
         if first.hosts or node_count(first.system):
             self._varied = [key for key in self._varied if key != "nodes"]
         self._offered = self._info.options if first.system in SYSTEMS else {}
@@ -98,33 +104,51 @@ class Chooser:
             names = [*names, *(name for name in workloads.ON_REQUEST if name in system.facets)]
         self.workloads = self._possible(names, lambda name: self._plain(first, name), is_named=bool(hunt.workloads))
         self.base = replace(self._plain(first, self.workloads[0]), version=system.version)
-        if "fsync" in self._offered:
-            flushing = replace(self.base, options={"fsync": "on"} | self.base.options)
+        for name in swarm().promising.keys() & self._offered.keys():
+            promising = replace(self.base, options={name: swarm().promising[name]} | self.base.options)
             with suppress(UsageError):  # this version cannot
-                system_of(flushing)
-                self.base, self._given["options"] = flushing, flushing.options
+                system_of(promising)
+                self.base, self._given["options"] = promising, promising.options
         self.left_out: dict[str, str] = {}
-        self.families = self._families()
+        named = {name: found for name in hunt.faults if (found := scenarios.scenario_in([name]))}
+        self.families = self._families([name for name in hunt.faults if name not in named])
+        self.scenarios = self._scenarios(named)
 
     def _plain(self, config: RunConfig, workload: str) -> RunConfig:
         return replace(config, workload=workload, nemesis=())
 
-    def _families(self) -> list[str]:
-        named = [name for name in self._hunt.faults if name not in GROUPS]
+    def _families(self, given: list[str]) -> list[str]:
+        named = [name for name in given if name not in GROUPS]
         if files := [name for name in named if name.endswith(SUFFIX)]:
             raise UsageError(
                 f"a hunt chooses its own faults, and cannot use {files[0]}",
-                "name fault families, or use `kingslayer campaign`",
+                "name fault families or scenarios, or use `kingslayer campaign`",
             )
+        if self._hunt.faults and not given:
+            return []
         usual = [name for name, each in FAMILIES.items() if self.base.upgrade_to or not each.needs_next_version]
         usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects]
-        grouped = expand(name for name in self._hunt.faults if name in GROUPS)
+        grouped = expand(name for name in given if name in GROUPS)
         others = [name for name in usual if name not in named and (name in grouped or not self._hunt.faults)]
         others = [name for name in others if not self._refusal(self._under(name))]
         self.left_out = {name: why for name in others if (why := self._why_never(name))}
         named = self._possible(named, self._under, is_named=True) if named else []
         chosen = [*named, *(name for name in others if name not in self.left_out)]
         return chosen if chosen and self._hunt.faults else [*chosen, NONE]
+
+    def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
+        """Return those that the user has named, and the shipped ones that fit and have only the hunt's families."""
+        nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
+        found = {}
+        for name, each in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
+            if name in named or {*each.families()} <= {*self.families}:
+                why = why_unfit(each, self._system, nodes, each.facts.workloads, {})
+                refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
+                if not (refusal := refusal or self._refusal(replace(self._under(name), nodes=nodes))):
+                    found[name] = each
+                elif name in named:
+                    raise refusal
+        return found
 
     def _under(self, name: str) -> RunConfig:
         return replace(self.base, nemesis=() if name == NONE else (name,))
@@ -163,10 +187,13 @@ class Chooser:
         if not refused.isdisjoint(self._hunt.faults):
             outcome.require_possible()
         self.families = [name for name in self.families if name not in refused]
+        self.scenarios = {name: each for name, each in self.scenarios.items() if refused.isdisjoint(each.families())}
+        if not (self.families or self.scenarios):
+            outcome.require_possible()
         return bool(refused)
 
     def choose(self, first_seed: int, number: int, folder: Path) -> Choice:
-        """Return a run that is possible. Workloads and main families come in shuffled rounds, so each has its turn.
+        """Return a run that is possible. Workloads, scenarios and families come in shuffled rounds.
 
         Args:
             first_seed: of the hunt.
@@ -178,83 +205,88 @@ class Chooser:
         """
         seed = first_seed + number
         random = Random(f"hunt-{seed}")  # noqa: S311 - reproducible, not secret
-        bag = [name for name in self.families for _ in range(_weight(name))]
-        bag = [name for name in bag if name != styles.ROLLING or name in self._hunt.faults]
-        weighted = [name for name in self.workloads for _ in range(WEIGHTS.get(name, 1))]
-        workload = _in_rounds(weighted, f"workloads-{first_seed}", number)
-        main = _in_rounds(bag, f"faults-{first_seed}", number)
-        if styles.ROLLING in self.families and number % styles.ROLL_EVERY == styles.ROLL_AT:
-            main, bag = styles.ROLLING, [*bag, styles.ROLLING]
-            workload = random.choice([name for name in self.workloads if name in styles.KEEPING] or [workload])
-        for _ in range(DRAWS_MAX):
-            failover = styles.failover(random, main, self._info.failover_s)
-            style = failover or (styles.MIX if main == NONE else styles.choose_style(random, main))
-            config = self._settings(random, workload, seed, style)
-            promised = [name for name in bag if name == NONE or self._may_choose(config, name)] or [NONE]
-            chosen = main if main in promised else random.choice(promised)
-            families = [name for name in promised if name != NONE]
-            if style is styles.MIX or chosen != main:
-                config = self._with_mix(config, random, chosen, families, folder)
-            elif failover:
-                config = _with_file(config, styles.lag_file(main, config.time_limit_s, styles.FAILOVERS), folder)
-            elif style is styles.STORM:
-                config = self._with_storm(config, random, main, families, folder)
-            elif style is styles.ROLL:
-                config = replace(config, nemesis=(main,))
-            elif style is styles.CATCH_UP:
-                config = self._with_storm(config, random, main, [], folder)
-            else:
-                config = _with_file(config, styles.lag_file(main, config.time_limit_s), folder)
-            if (refusal := self._refusal(config)) is None:
-                return Choice(config, chosen)
-        raise refusal or AssertionError
+        main, recipe = in_rounds(self._turns(), f"faults-{first_seed}", number)
+        workload = in_rounds(_by_turns(self.workloads), f"workloads-{first_seed}", number)
+        if workload not in recipe.workloads and (best := [name for name in recipe.workloads if name in self.workloads]):
+            workload = random.choice([best[0], *best])
+        last: UsageError | None = None
+        for draw in range(DRAWS_MAX):
+            try:
+                config = self._settings(recipe, main, workload, seed, random)
+                if self._is_promised(config, main):
+                    config = self._with_faults(config, recipe, main, random, folder)
+                    if (refusal := self._refusal(config)) is None:
+                        return Choice(config, main)
+                    raise refusal
+            except UsageError as error:
+                last = error
+            if draw >= DRAWS_MAX // 2:  # it is not the settings that make this turn impossible
+                (main, recipe), workload = random.choice(self._turns()), random.choice(self.workloads)
+        raise last or UsageError(f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis")
 
-    def _may_choose(self, config: RunConfig, name: str) -> bool:
-        return name in self._hunt.faults or not why_unpromised(config, name)
+    def _turns(self) -> list[_Turn]:
+        """Return one round: each scenario, each family in the general swarm, and the regressions that are possible."""
+        data, general = swarm(), self._for_system(swarm().general)
+        turns = [
+            _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads}))
+            for name, each in self.scenarios.items()
+        ]
+        turns += (_Turn(name, general) for name in _by_turns(self.families))
+        for recipe in (self._for_system(data.general.but(each)) for each in data.regressions):
+            turns += (_Turn(name, recipe) for name in self.families for _ in range(recipe.faults.get(name, 0)))
+        return turns
 
-    def _settings(self, random: Random, workload: str, seed: int, style: styles.Style) -> RunConfig:
+    def _for_system(self, recipe: Recipe) -> Recipe:
+        """Leave out the work and the moments that the system lacks. Let half of the faults outlast a long failover."""
+        works = ("work", "start", *actions_of(self._system))
+        recipe = replace(recipe, during=tuple(work for work in recipe.during if work in works))
+        if not isinstance(self._system, HasStatus):
+            recipe = replace(recipe, waits=(False,), strikes=(False,))
+        if not recipe.bugs and (long_s := self._info.failover_s / STAY_MIN) > max(recipe.interval):
+            recipe = replace(recipe, interval=recipe.interval + (long_s,) * len(recipe.interval))
+        return recipe
+
+    def _is_promised(self, config: RunConfig, main: str) -> bool:
+        """Say whether an anomaly under a scenario or a family would be a bug. The user's word for that counts."""
+        names = self.scenarios[main].families() if main in self.scenarios else [main]
+        asked = (NONE, *self._hunt.faults)
+        return main in asked or all(name in asked or not why_unpromised(config, name) for name in names)
+
+    def _settings(self, recipe: Recipe, main: str, workload: str, seed: int, random: Random) -> RunConfig:
         made = workloads.find(workload)({})
-        usual = style.values
         if not workloads.EXPIRING.isdisjoint(made.facets):
-            usual = {**usual, **CROWDED}
-        values: dict[str, Any] = {key: random.choice(usual[key]) for key in self._varied} | self._given
+            recipe = recipe.but(swarm().expiring)
+        values: dict[str, Any] = {key: random.choice(getattr(recipe, key)) for key in self._varied} | self._given
         if "nodes" in self._varied:
             values["nodes"] = max(values["nodes"], self._info.nodes_min, NODES_WITH_PEERS * self._info.needs_peers)
-        if "time_limit" in values and "interval" in self._varied:
-            values["interval"] = min(values["interval"], round(values["time_limit"] / styles.MIX.intervals, 3))
-        values.setdefault("time_limit", style.intervals * values["interval"])
+        if "time_limit" in self._varied:
+            values["time_limit"] = max(values["time_limit"], 1.25 * values["interval"])
+        elif "interval" in self._varied:
+            values["interval"] = min(values["interval"], round(values["time_limit"] / INTERVALS_MIN, 3))
+        if main in self.scenarios:
+            own = ["op_timeout"] if self.scenarios[main].facts.op_timeout else []
+            values = {key: value for key, value in values.items() if key not in own or key in self._given}
+            values["nemesis"] = (main,)
         offered = {**made.options, **self._offered}
         options = {
-            name: random.choice((*offered[name], *offered[name][1:])) for name in style.varied if name in offered
+            name: random.choice((*offered[name], *offered[name][1:])) for name in recipe.varied if name in offered
         }
-        options |= {name: offered[name][-1] for name in style.extremes if name in offered}
+        options |= self._info.small if random.choice(recipe.small) else {}
+        options |= {name: value for name, value in recipe.options.items() if name in offered}
         varieties = [name.split("=") for name in self._system.facets if "=" in name]
         facets = {name: kind for name, kind in random.sample(varieties, len(varieties)) if name in made.facets}
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
         config = configure(self._hunt.system, values | {"workload": workload, "seed": seed})
         return replace(config, version=self.base.version)
 
-    def _with_storm(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
-        """Add the main family and up to two others that restart servers, all during one kind of work."""
-        bag = [name for name in bag if styles.can_storm(name)]
-        names = tuple(dict.fromkeys((main, *random.choices(bag or [main], k=random.randint(0, 2)))))
-        work = styles.choose_work(random, actions_of(self._system))
-        config = replace(config, nemesis=names)
-        schedule = styles.storm(plan_run(config), work, config)
+    def _with_faults(self, config: RunConfig, recipe: Recipe, main: str, random: Random, folder: Path) -> RunConfig:
+        if main == NONE or main in self.scenarios:
+            return replace(config, nemesis=() if main == NONE else (main,))
+        bag = [name for name in self.families if name in recipe.faults] or _by_turns(self.families)
+        bag = [name for name in bag if name != NONE and family(name).nodes_min <= config.nodes]
+        schedule = draw_faults(recipe, main, [name for name in bag if self._is_promised(config, name)], config, random)
         file = RunFolder(folder).write(f"faults/{config.seed}.json", stamped(schedule))
-        return replace(config, schedule=str(file))
-
-    def _with_mix(self, config: RunConfig, random: Random, main: str, bag: list[str], folder: Path) -> RunConfig:
-        """Add the main family and up to two others. In half of the runs, a file says how they mix."""
-        if main == NONE:
-            return replace(config, nemesis=())
-        bag = [name for name in bag if family(name).nodes_min <= config.nodes] or [main]
-        common = [name for name in GROUPS["common"] if name in bag]
-        others = [random.choice(random.choice((common or bag, bag))) for _ in range(random.randint(0, 2))]
-        names = tuple(dict.fromkeys((main, *others)))
-        if random.random() < 0.5:
-            return replace(config, nemesis=names)
-        return _with_file(config, mix_file(random, names, bag, config.time_limit_s, config.interval_s), folder)
+        return replace(config, nemesis=tuple(families_of(schedule)), schedule=str(file))
 
 
 def _checked(info: SystemInfo, name: str) -> SystemInfo:
@@ -266,17 +298,6 @@ def _checked(info: SystemInfo, name: str) -> SystemInfo:
     return info
 
 
-def _with_file(config: RunConfig, text: str, folder: Path) -> RunConfig:
-    return replace(config, nemesis=(str(RunFolder(folder).write(f"faults/{config.seed}{SUFFIX}", text)),))
-
-
-def _weight(name: str) -> int:
-    """Prefer faults with effects on servers, most of all those during a work: they have many cases to go through."""
-    if name == NONE or not family(name).effects:
-        return 1
-    return 18 if styles.takes_work(name) else 5 if name in GROUPS["common"] else 2
-
-
-def _in_rounds(items: Sequence[T], seed: str, number: int) -> T:
-    turn, at = divmod(number, len(items))
-    return Random(f"{seed}-{turn}").sample(items, len(items))[at]  # noqa: S311
+def _by_turns(names: Sequence[str]) -> list[str]:
+    """Return each workload or family as often as it has turns in a round."""
+    return [name for name in names for _ in range(swarm().turns.get(name, 1))]

@@ -79,7 +79,13 @@ def run_hunt(
     findings, chooser = Findings(read_known(known_file, tell)), Chooser(hunt, place)
     _require_writable(to)
     place = place._replace(jobs=place.jobs or len(os.sched_getaffinity(0)))
-    tell(f"workloads: {', '.join(chooser.workloads)}\nfaults: {', '.join(chooser.families)}")
+    for title, names in (
+        ("workloads", chooser.workloads),
+        ("scenarios", chooser.scenarios),
+        ("faults", chooser.families),
+    ):
+        if names:
+            tell(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):
         tell(f"  no {', '.join(name for name, each in chooser.left_out.items() if each == why)}: {why}")
 

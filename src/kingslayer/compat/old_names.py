@@ -162,6 +162,8 @@ MODULES = {
     "kingslayer.visible": "kingslayer.printable",
     # 3372335
     "kingslayer.harness.batch.hunt.hints": "kingslayer.api.system_info",
+    "kingslayer.harness.batch.hunt.mixes": "kingslayer.harness.batch.hunt.swarm",
+    "kingslayer.harness.batch.hunt.styles": "kingslayer.harness.batch.hunt.swarm",
     "kingslayer.harness.subjects.jobs.crew": "kingslayer.nemesis.workers",
     "kingslayer.op": "kingslayer.history.op",
     "kingslayer.columns": "kingslayer.history.columns",

@@ -3,14 +3,18 @@
 import json
 import subprocess
 import sys
+from itertools import pairwise
 from pathlib import Path
+from random import Random
 
 import pytest
 from click.testing import CliRunner
 
+from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
-from kingslayer.harness.batch.hunt import run, styles
+from kingslayer.harness.batch.hunt import run
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.outcome import Outcome
@@ -20,6 +24,7 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Anomaly, Summary
+from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
@@ -69,50 +74,78 @@ def hunt(seconds):
     return run.run_hunt(Hunt("memory", values={"seed": 0}), seconds, Path("store"), print, place=Place(1), **files)
 
 
-def test_all_workloads_and_faults_have_their_turn():
+def test_all_workloads_scenarios_and_families_have_their_turn():
     """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
-    given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "20"}})
-    configs, chooser = chosen(given, 40), Chooser(given, Place(1))
-    schedules = [plan_run(each) for each in configs]
+    given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
+    configs, chooser = chosen(given, 90), Chooser(given, Place(1))
+    swarms = [plan_run(each) for each in configs if each.schedule]
     assert {each.workload for each in configs} == {*chooser.workloads}
-    assert {name for each in schedules for name in families_of(each)} == {*chooser.families} - {"none"}
+    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*scenarios.FILES}
+    assert {name for each in swarms for name in families_of(each)} == {*chooser.families} - {"none"}
     assert {"partition", "power", "membership"} <= {*chooser.families}
     assert "damage" not in chooser.families
-    assert any(step.when for each in schedules for step in each.steps)
-    assert any("overlap" in path.read_text() for path in Path("faults").iterdir())
-    assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "20")}
-    assert {each.nodes for each in configs} > {1}
+    assert {"settled", "became leader"} <= {step.when.moment for each in swarms for step in each.steps if step.when}
+    timed = [[step for step in each.steps if not step.when] for each in swarms]
+    assert any(one.stop_s > other.start_s for steps in timed for one, other in pairwise(steps))
+    assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "200")}
+    assert {each.nodes for each in configs} == {1, 3, 5}
     assert chosen(given, 3) == configs[:3]
 
 
-def test_a_storm_has_many_restarts_and_a_lag_one_long_fault():
-    """The lag comes with the shortest log, and with watches that outlast it."""
-    configs = chosen(Hunt("coordinator", ("watch",), ("kill", "partition"), {"backend": "simulated"}), 20)
-    storm = plan_run(next(each for each in configs if each.schedule))
-    assert (len(storm.steps), families_of(storm)) == (19, ["kill"])
-    lag = next(each for each in configs if each.options.get("watches") == "long")
+@pytest.mark.parametrize(
+    ("faults", "values", "played", "families"),
+    [
+        (("blackout",), {}, ["blackout"], []),
+        (("pause",), {}, ["leases-under-pauses"], ["pause"]),
+        (("pause", "blackout"), {}, ["blackout", "leases-under-pauses"], ["pause"]),
+        (("pause",), {"nodes": 1}, [], ["pause"]),
+        (("mine.toml",), {}, ["mine.toml"], []),
+    ],
+)
+def test_named_faults_decide_the_scenarios(faults, values, played, families):
+    """A hunt has those that are named, and those that need only the named families and fit its nodes."""
+    Path("mine.toml").write_text(scenarios.FILES["blackout"].read_text())
+    given = Hunt("coordinator", ("lease", "watch"), faults, {"backend": "simulated", **values})
+    chooser = Chooser(given, Place(1))
+    assert ([*chooser.scenarios], chooser.families) == (played, families)
+    assert {name for each in chosen(given, 10) for name in each.nemesis} == {*played, *families}
+
+
+def test_a_scenario_gets_its_workloads_and_small_settings():
+    """It keeps its own timeout, and has enough nodes."""
+    configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
+    assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.workloads}
+    assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {("20", RunConfig().op_timeout_s)}
+    assert {each.nodes for each in configs} == {3, 5}
+
+
+def test_each_regression_names_its_bugs_and_only_what_exists():
+    """A misspelt name would silently never have its turn."""
+    recipes = [swarm().general.but(each) for each in swarm().regressions]
+    assert all(each.bugs and each.faults for each in recipes)
+    assert {name for each in recipes for name in each.faults} <= {*FAMILIES}
+    names = {name for each in recipes for name in each.workloads} | ({*swarm().turns} - {*FAMILIES})
+    assert all(workloads.find(name) for name in names)
+
+
+def test_a_regression_gives_a_run_its_settings_and_parameters():
+    """One node is cut off for long, with the shortest log."""
+    configs = chosen(Hunt("coordinator", ("watch",), ("partition",), {"backend": "simulated"}), 10)
+    lag = next(each for each in configs if each.rate == 900)
     (step,) = plan_run(lag).steps
-    assert (step.kind, lag.options) == ("partition", {"watches": "long", "entries": "20"})
-    assert step.stop_s - step.start_s > lag.time_limit_s / 2
-
-
-def test_every_tenth_run_is_a_roll():
-    """It has five nodes, time for its faults, and a workload that keeps what a node has missed."""
-    configs = chosen(Hunt("memory"), 15)
-    assert [at for at, each in enumerate(configs) if "rolling-restart" in families_of(plan_run(each))] == [4, 14]
-    config = configs[4]
-    assert config.workload in styles.KEEPING
-    assert (config.nodes, [step.kind for step in plan_run(config).steps]) == (5, ["rolling-restart"] * 2)
+    assert (step.kind, step.params["shape"], lag.options["entries"]) == ("partition", "one", "20")
+    assert step.stop_s - step.start_s > lag.time_limit_s / 3
 
 
 @pytest.mark.parametrize(
     ("work", "others"), [("defragment", ()), ("compact", ("disk",)), ("start", ("disk", "function-point"))]
 )
-def test_the_faults_of_a_storm_come_during_one_work(work, others):
+def test_the_failpoints_of_a_run_are_in_one_work(work, others):
     """Those that cannot come during it come during the usual work, and never during a third one."""
-    config = RunConfig(system="etcd", nodes=1, nemesis=("crash-point", "function-point", "disk"), interval_s=1)
-    steps = styles.storm(plan_run(config), work, config).steps
-    wanted = {(name, "work" if name in others else work) for name in config.nemesis}
+    names, config = ("crash-point", "function-point", "disk"), RunConfig(system="etcd", nodes=1, interval_s=1)
+    recipe = swarm().general.but({"during": [work], "families": [9]})
+    steps = draw_faults(recipe, "disk", names, config, Random(1)).steps
+    wanted = {(name, "work" if name in others else work) for name in names}
     assert {(step.kind, step.params["during"]) for step in steps} == wanted
 
 
@@ -120,9 +153,9 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
     """A system that names the faults that it survives gets no others, unless the user asks."""
     monkeypatch.setattr(find_system("memory"), "failover_s", 30, raising=False)
     monkeypatch.setattr(find_system("memory"), "survives", ("pause",), raising=False)
-    steps = [step for each in chosen(Hunt("memory"), 6) for step in plan_run(each).steps]
+    steps = [step for each in chosen(Hunt("memory"), 40) if each.schedule for step in plan_run(each).steps]
     assert {step.kind for step in steps} == {"pause"}
-    assert {step.params["target"] for step in steps if step.stop_s - step.start_s > 30} == {"leader"}
+    assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
     assert Chooser(Hunt("memory", faults=("kill",)), Place(1)).families == ["kill"]
 
 
@@ -135,9 +168,10 @@ def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
 
 
 @pytest.mark.netns
-def test_catch_ups_come_in_storms_on_three_nodes():
+def test_catch_ups_are_repeated_on_three_nodes():
     """The log is short, and watches outlast the pause."""
-    (config,) = chosen(Hunt("coordinator", ("watch",), ("lag",), {"backend": "netns"}), 1)
+    configs = chosen(Hunt("coordinator", ("watch",), ("lag",), {"backend": "netns"}), 2)
+    config = next(each for each in configs if "watches" in each.options)
     assert (config.nodes, config.options) == (3, {"watches": "long", "entries": "20"})
     assert [step.kind for step in plan_run(config).steps] == ["lag"] * 19
 
@@ -159,7 +193,7 @@ def test_only_what_is_promised_is_chosen():
 def test_a_described_system_can_be_hunted():
     """It gets the workloads of its facets, and no option of the hunt's."""
     described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
-    assert all({*each.options} <= {*styles.OF_WORKLOADS, "watches"} for each in chosen(described, 3))
+    assert all({*each.options} <= {*workloads.find(each.workload)({}).options} for each in chosen(described, 9))
 
 
 def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
@@ -230,6 +264,8 @@ def test_errors_are_no_pass(monkeypatch):
         ("--nemesis storm.toml", ["storm.toml"]),
         ("--option nope=1", ["nope"]),
         ("--to /dev/null/tests", ["/dev/null/tests"]),
+        ("--nemesis blackout", ["power", "memory"]),
+        ("--nemesis split-votes --nodes 1", ["split-votes", 3]),
     ],
 )
 def test_mistakes_are_told_before_the_first_run(words, facts, wording):
@@ -246,7 +282,7 @@ def test_a_hunt_ends_with_a_test_that_fails_for_the_bug():
     words = (
         "--for 4s --option bug=lease-never-ends --workload lease --rate 20 --concurrency 3 --nodes 3 --jobs 1 --seed 1"
     )
-    done = CliRunner().invoke(cli, ["hunt", "memory", *words.split(), "--time-limit", "12"])
+    done = CliRunner().invoke(cli, ["hunt", "memory", *words.split(), "--time-limit", "12", "--nemesis", "none"])
     results = json.loads((LATEST / "results.json").read_text())
     (tried,) = results["tried"]
     assert f"test: {tried['test']}" in done.stdout

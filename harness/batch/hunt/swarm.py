@@ -1,0 +1,155 @@
+"""Swarm testing: each run has a random few of the families, with random weights and settings. Pure functions.
+
+A run that mixes everything drives nothing to an extreme. swarm.toml has the bags from which runs are drawn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from random import Random
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis import family
+from kingslayer.nemesis.schedule.language import FaultTable, fixed_steps
+from kingslayer.nemesis.schedule.moments import BECAME_LEADER, ELECTION, LOST_LEADERSHIP, SETTLED
+from kingslayer.nemesis.schedule.plan import Phase, plan
+from kingslayer.nemesis.targets import MOMENT
+from kingslayer.options.config import RunConfig, Schedule, Step, When
+from kingslayer.options.settings_files import read_toml
+
+T = TypeVar("T")
+
+SETTINGS: Final = ("nodes", "concurrency", "rate", "op_timeout", "interval", "time_limit")
+"""The options of a run that are drawn."""
+STRIKES: Final = ("kill", "pause", "power")
+"""The families that can hit the node on which a moment was seen."""
+MOMENTS: Final = (BECAME_LEADER, BECAME_LEADER, ELECTION, LOST_LEADERSHIP)
+DELAYS_MS: Final = (0, 20, 200)
+
+
+class Recipe(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The bags from which one run is drawn. The attributes without a description are SETTINGS.
+
+    Attributes:
+        bugs: the published bugs that it was written for.
+        faults, workloads: it has only these, and a family has so many turns in a round. Empty allows all.
+        families: how many a run has.
+        overlap: how many faults may be active at once.
+        waits: each fault waits for a settled cluster, and is left out if that takes too long.
+        strikes: further faults hit the node on which the leadership changes.
+        small: the system has its small settings.
+        during: the work in which all failpoints of a run are.
+        varied: options of workloads and shipped systems that get any value. The default comes half as often as others.
+        options, params: fixed options of the run, and parameters of its faults.
+    """
+
+    bugs: tuple[str, ...] = ()
+    faults: dict[str, int] = {}
+    workloads: tuple[str, ...] = ()
+    nodes: tuple[int, ...]
+    concurrency: tuple[int, ...]
+    rate: tuple[float, ...]
+    op_timeout: tuple[float, ...]
+    interval: tuple[float, ...]
+    time_limit: tuple[float, ...]
+    families: tuple[int, ...]
+    overlap: tuple[int, ...]
+    waits: tuple[bool, ...]
+    strikes: tuple[bool, ...]
+    small: tuple[bool, ...]
+    during: tuple[str, ...]
+    varied: tuple[str, ...]
+    options: dict[str, str] = {}
+    params: dict[str, Any] = {}
+
+    def but(self, changes: Mapping[str, Any]) -> Recipe:
+        """Return this recipe with other bags."""
+        return msgspec.convert({**msgspec.to_builtins(self), **changes}, Recipe)
+
+
+class Swarm(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"regressions": "regression"}):
+    """The content of swarm.toml, whose comments describe it."""
+
+    promising: dict[str, str]
+    turns: dict[str, int]
+    general: Recipe
+    scenarios: dict[str, Any]
+    expiring: dict[str, Any]
+    regressions: list[dict[str, Any]]
+
+
+@cache
+def swarm() -> Swarm:
+    """Return the content of swarm.toml."""
+    return read_toml(Path(__file__).with_suffix(".toml"), Swarm)
+
+
+def in_rounds(items: Sequence[T], seed: str, number: int) -> T:
+    """Return the item with a number in an endless sequence of shuffled rounds. So each item has its turn."""
+    turn, at = divmod(number, len(items))
+    return Random(f"{seed}-{turn}").sample(items, len(items))[at]  # noqa: S311 - reproducible, not secret
+
+
+def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig, random: Random) -> Schedule:
+    """Return the faults of a run.
+
+    Args:
+        recipe, config: of the run.
+        main: a family that it has.
+        bag: the families that it may have, too.
+        random: the source of every choice.
+
+    Raises:
+        UsageError: the run is too small or too short for its faults.
+    """
+    others = random.choices(bag or [main], k=random.choice(recipe.families) - 1)
+    weights = {name: random.randint(1, 3) for name in others} | {main: 3}
+    overlap, nodes = random.choice(recipe.overlap), config.node_names()
+    strikes = _strikes(bag, config, random) if random.choice(recipe.strikes) and config.nodes > 1 else []
+    planned = plan([Phase(0.0, config.time_limit_s, config.interval_s, weights, overlap)], strikes, nodes, random)
+    params = {"during": random.choice(recipe.during), **recipe.params}
+    steps = [_with_params(step, params, nodes) for step in planned.steps]
+    restarts = all(Effect.RESTARTS in family(name).effects for name in weights)
+    if random.choice(recipe.waits) and restarts and overlap == 1 and not strikes:
+        steps = _when_settled(steps, config.time_limit_s)
+    return Schedule(tuple(steps))
+
+
+def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> list[Step]:
+    """Return a fault for each interval, all of one family and at one kind of moment."""
+    if not (families := [name for name in STRIKES if name in allowed]):
+        return []
+    interval_s, delay_ms = config.interval_s, random.choice(DELAYS_MS)
+    kind, moment = random.choice(families), random.choice(MOMENTS)
+    table = FaultTable(kind=kind, when=moment, delay_ms=delay_ms, lasts=interval_s / 2, params={"target": MOMENT})
+    starts_s = (number * interval_s for number in range(int(config.time_limit_s / interval_s) - 1))
+    tables = [replace(table, start=start_s, until=start_s + interval_s) for start_s in starts_s]
+    return fixed_steps("a hunt", tables, config.node_names(), config.time_limit_s, random)
+
+
+def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) -> Step:
+    """Set the parameters that a fault has. One that cannot come during the chosen work comes during the usual work."""
+    each = family(step.kind)
+    own = {name: value for name, value in params.items() if name in each.params.__struct_fields__}
+    with suppress(UsageError):
+        each.check(step.params | own, nodes)
+        return replace(step, params=step.params | own)
+    return replace(step, params=step.params | {"during": "work"}) if "during" in own else step
+
+
+def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
+    """Give each fault a slot in which it waits. So a slow system gets fewer faults, and serves between them."""
+    slot_s = limit_s / (len(steps) + 1)
+    when = When(moment=SETTLED, delay_ms=round(200 * slot_s), lasts_s=round(slot_s / 2, 3))
+    return [
+        replace(step, start_s=round((at + 0.5) * slot_s, 3), stop_s=round((at + 1.5) * slot_s, 3), when=when)
+        for at, step in enumerate(steps)
+    ]
