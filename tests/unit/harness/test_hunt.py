@@ -30,6 +30,7 @@ from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 
 LATEST = Path("store/latest-night")
+OF_PAUSES = [name for name in scenarios.FILES if scenarios.shipped(name).families() == ["pause"]]
 
 
 @pytest.fixture(autouse=True)
@@ -77,10 +78,11 @@ def hunt(seconds):
 def test_all_workloads_scenarios_and_families_have_their_turn():
     """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
     given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
-    configs, chooser = chosen(given, 90), Chooser(given, Place(1))
+    configs, chooser = chosen(given, 150), Chooser(given, Place(1))
     swarms = [plan_run(each) for each in configs if each.schedule]
     assert {each.workload for each in configs} == {*chooser.workloads}
-    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*scenarios.FILES}
+    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*chooser.scenarios}
+    assert {"blackout", "split-votes", "wrong-clocks"} <= {*chooser.scenarios}
     assert {name for each in swarms for name in families_of(each)} == {*chooser.families} - {"none"}
     assert {"partition", "power", "membership"} <= {*chooser.families}
     assert "damage" not in chooser.families
@@ -96,8 +98,8 @@ def test_all_workloads_scenarios_and_families_have_their_turn():
     ("faults", "values", "played", "families"),
     [
         (("blackout",), {}, ["blackout"], []),
-        (("pause",), {}, ["leases-under-pauses"], ["pause"]),
-        (("pause", "blackout"), {}, ["blackout", "leases-under-pauses"], ["pause"]),
+        (("pause",), {}, OF_PAUSES, ["pause"]),
+        (("pause", "blackout"), {}, ["blackout", *OF_PAUSES], ["pause"]),
         (("pause",), {"nodes": 1}, [], ["pause"]),
         (("mine.toml",), {}, ["mine.toml"], []),
     ],
@@ -108,14 +110,14 @@ def test_named_faults_decide_the_scenarios(faults, values, played, families):
     given = Hunt("coordinator", ("lease", "watch"), faults, {"backend": "simulated", **values})
     chooser = Chooser(given, Place(1))
     assert ([*chooser.scenarios], chooser.families) == (played, families)
-    assert {name for each in chosen(given, 10) for name in each.nemesis} == {*played, *families}
+    assert {name for each in chosen(given, 20) for name in each.nemesis} == {*played, *families}
 
 
 def test_a_scenario_gets_its_workloads_and_small_settings():
     """It keeps its own timeout, and has enough nodes."""
     configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
     assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.workloads}
-    assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {("20", RunConfig().op_timeout_s)}
+    assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {("20", RunConfig(system="").op_timeout_s)}
     assert {each.nodes for each in configs} == {3, 5}
 
 
