@@ -18,6 +18,7 @@ from kingslayer.api.relays import RELAYS, Echo, Trouble
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.nemesis.workers import WorkerGroup
 
 REQUEST_BYTES: Final = 16
 LOOKS_MAX: Final = 10
@@ -75,16 +76,26 @@ class Disturbance:
     def __init__(self, group: NodeGroup[BasicNode], params: ConnectionParams) -> None:
         self._links = {name: group.relays[name] for name in params.nodes}
         self._trouble = params.trouble()
+        is_one_cut_off = len(params.nodes) == 1 and self._trouble.action == "silence"
+        self._workers = group if is_one_cut_off and isinstance(group, WorkerGroup) else None
+        self._is_lost: Callable[[], bool] = lambda: True
 
     async def inject(self) -> dict[str, Any]:
         await every((link.disturb(self._trouble) for link in self._links.values()), self._trouble.action)
+        if self._workers is not None:
+            self._is_lost = self._workers.loss_of(*self._links)
         return {"nodes": list(self._links)}
 
     async def verify(self) -> dict[str, Any]:
         return await self._measure(self._trouble, "a test request does not show the fault")
 
     async def heal(self) -> dict[str, Any]:
-        """End the trouble. The evidence also says how many connections of clients it has hit."""
+        """End the trouble. The evidence also says how many connections of clients it has hit.
+
+        The silence of one worker goes on until others have what it had.
+        """
+        if self._workers is not None:
+            await self._workers.outlast(self._is_lost)
         hits = await asyncio.gather(*(link.heal() for link in self._links.values()))
         return {"connections": sum(hits)} | await self._measure(None, "the links are not healed")
 

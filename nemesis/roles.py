@@ -24,7 +24,7 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.measure import PAUSE_S, NothingToHit, require_running, signal_servers, states, until
 from kingslayer.nemesis.targets import Params, TargetParams, pick
-from kingslayer.nemesis.workers import Point, Side, Worker, WorkerGroup
+from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, Worker, WorkerGroup
 from kingslayer.text.short_forms import plain
 
 SERVER: Final = "server"
@@ -85,6 +85,7 @@ def _of_workers(
         effects=effects,
         holds=("clients", "servers"),
         cluster_wide=True,
+        decides=("site",),
         role=Role.WORKER,
         wording=Wording(_describe),
     )
@@ -97,6 +98,11 @@ def _describe(fault: FaultWindow) -> str:
     return sentences.joined(f"{plain(params.get('nodes'))}{where}", plain(params.get("params")))
 
 
+def _no_site(point: Point) -> dict[str, Any]:
+    """Return what a fault has decided if it could have chosen a site, and hit none."""
+    return {"site": ""} if point.site == RAREST else {}
+
+
 class _OnWorker:
     """A fault on one worker: the first that reaches the point in time, or else the holder, wherever it is."""
 
@@ -105,6 +111,7 @@ class _OnWorker:
         self._hit: tuple[str, Fault] | None = None
         self._found: dict[str, Any] = {}
         self._until_s = 0.0
+        self._is_lost: Callable[[], bool] = lambda: True
 
     async def inject(self) -> dict[str, Any]:
         """Hit a worker.
@@ -112,12 +119,14 @@ class _OnWorker:
         Raises:
             Definite: no worker has a process.
         """
-        workers = self._workers
-        if self._point.request and workers.reach_s and (place := await workers.catch(self._point, self._strike)):
-            return self._found | place
+        workers, point = self._workers, self._point
+        if point.request and workers.reach_s:
+            place = await workers.catch_at_site(point, self._family.name, self._strike)
+            if place := place or await workers.catch(Breakpoint(point), self._strike):
+                return self._found | _no_site(point) | place
         for name in (*filter(None, [workers.holder()]), *workers.nodes):
             if await self._strike(name):
-                return self._found
+                return self._found | _no_site(point)
         raise Definite("no worker runs")
 
     async def _strike(self, name: str) -> bool:
@@ -133,13 +142,15 @@ class _OnWorker:
         assert self._hit is not None
         if Effect.PAUSES in self._family.effects:
             self._until_s = asyncio.get_running_loop().time() + self._workers.pause_s
+            self._is_lost = self._workers.loss_of(self._hit[0])
         return await self._hit[1].verify()
 
     async def heal(self) -> dict[str, Any]:
-        """End the fault. The wait for the point has used up a part of the planned time, so a pause may go on."""
+        """End the fault. A pause goes on until it has had its length, and others have what the worker had."""
         if self._hit is None:
             return {}
         await asyncio.sleep(self._until_s - asyncio.get_running_loop().time())
+        await self._workers.outlast(self._is_lost)
         evidence = await self._hit[1].heal()
         await self._workers.restart(self._hit[0])
         return evidence
@@ -180,20 +191,24 @@ class _Cancel:
         self._place: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Cancel a call at the point. If none gets so far, cancel one when it waits for the first time.
+        """Cancel a call at the point. If none gets there, cancel one when it waits for the first time, even a loser.
 
         Raises:
-            Definite: no call waited for anything.
+            Definite: no call waited in time.
         """
 
         async def strike(name: str) -> bool:
             return True
 
-        for call, request in dict.fromkeys(((self._point.call, max(self._point.request, 2)), *_FIRST_WAITS)):
-            self._place = await self._workers.catch(Point(call, request), strike, cancels=True)
-            if self._place:
-                return self._place
-        raise Definite("no async call waited for anything, so none could be cancelled")
+        workers, point = self._workers, self._point
+        self._place = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
+        points = dict.fromkeys(((point.call, max(point.request, 2)), *_FIRST_WAITS))
+        stops = [Breakpoint(Point(*each), cancels=True) for each in points]
+        for stop in (*stops, Breakpoint(Point("take", 2), cancels=True, needs_winner=False)):
+            self._place = self._place or await workers.catch(stop, strike)
+        if not self._place:
+            raise Definite("no async call began and then waited while the fault looked for one to cancel")
+        return _no_site(point) | self._place
 
     async def verify(self) -> dict[str, Any]:
         """Return the evidence: the call has reported that it waits, and it cannot go on before it is cancelled."""

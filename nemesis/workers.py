@@ -2,7 +2,7 @@
 
 A signal at a random time would nearly always come between two calls, where little can go wrong. So a fault sets a
 breakpoint inside a call, and hits the first worker that gets there. A call that is refused sends fewer requests than
-one that succeeds, so a late breakpoint selects the winner of a race.
+one that succeeds, so a late breakpoint selects the winner of a race. sites.py chooses among the places in a library.
 """
 
 from __future__ import annotations
@@ -17,13 +17,15 @@ import msgspec
 
 from kingslayer.api.nodes import BasicNode
 from kingslayer.api.relays import Link
+from kingslayer.nemesis.measure import PAUSE_S
+from kingslayer.nemesis.sites import END, Aim, Sites, parts_of, site_of
 from kingslayer.nemesis.targets import Params
 
 Side = Literal["take", "give"]
 """The calls that get something, such as acquire, and all others, such as release."""
 
-END: Final = "the end of the call"
-"""The place at which a call that succeeded with too few requests reaches a breakpoint."""
+RAREST: Final = "rarest"
+"""The site of a fault that chooses its own."""
 
 REACH_MIN_S: Final = 0.25
 
@@ -36,11 +38,14 @@ class Point(Params, frozen=True, omit_defaults=True):
         request: the worker is hit before it sends its request of this number, from 2. 0 sets no breakpoint, and hits
             the present holder wherever it is.
         params: of the family, if it has more than a target.
+        site: is tried before `call` and `request`, such as "claim at queue.py:15"; or RAREST. A stored schedule has
+            the site that was hit.
     """
 
     call: Side
     request: Annotated[int, msgspec.Meta(ge=0)]
     params: dict[str, Any] = msgspec.field(default_factory=dict)
+    site: str = ""
 
     def __post_init__(self) -> None:
         if self.request == 1:
@@ -66,14 +71,31 @@ class Breakpoint:
     """A point at which calls stop.
 
     Attributes:
-        point: where.
+        point: where, unless there is a site or `but`.
         cancels: whether a call that is hit is to be cancelled. Only async calls have such a breakpoint.
+        site: calls stop there.
+        but: they stop at any site but these.
+        is_rare: whether few calls get there, so that workers should let something expire.
+        needs_winner: whether an async request stops only if it is likely to succeed.
     """
 
     point: Point
-    cancels: bool
+    cancels: bool = False
+    site: str = ""
+    but: tuple[str, ...] | None = None
+    is_rare: bool = False
+    needs_winner: bool = True
     arrivals: asyncio.Queue[_Arrival] = field(default_factory=asyncio.Queue)
     is_set: bool = True
+
+    def aim(self, method: str, side: Side) -> Aim:
+        """Return where a call of a method stops."""
+        if self.but is not None:
+            return Aim(but=tuple(place for own, place in map(parts_of, self.but) if own == method), waits=self.cancels)
+        if self.site:
+            own, place = parts_of(self.site)
+            return Aim(place=place if own == method else "")
+        return Aim(self.point.request if side == self.point.call else 0)
 
     async def reached(self, worker: str, method: str, place: str) -> bool:
         """Report that a worker waits here, and return whether the fault has hit it."""
@@ -96,6 +118,10 @@ class WorkerGroup(Generic[W]):
         reach_s: how long it may take until a worker gets something. 0 if their calls can have no breakpoints.
         pause_s: how long a pause must last, so that the paused worker loses what it has.
         breakpoint: None while no fault waits for a worker.
+        sites: in the library's code.
+        loss_of: takes a worker that a fault has just cut off, and returns a test of whether others have what it had.
+        loss_s: how long a fault may go on for that after its planned end. 0 if nothing expires.
+        overlap_s: how long it then still goes on, so that a second holder would show.
     """
 
     holder: Callable[[], str | None]
@@ -104,6 +130,10 @@ class WorkerGroup(Generic[W]):
     reach_s: float = 0.0
     pause_s: float = 0.0
     breakpoint: Breakpoint | None = None
+    sites: Sites = field(default_factory=Sites)
+    loss_of: Callable[[str], Callable[[], bool]] = lambda name: lambda: True
+    loss_s: float = 0.0
+    overlap_s: float = 0.0
     _misses: int = 0
 
     async def leader(self) -> str | None:
@@ -114,29 +144,59 @@ class WorkerGroup(Generic[W]):
         """End the fault of a worker."""
         await self.nodes[name].heal()
 
-    async def catch(
-        self, point: Point, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
+    async def outlast(self, is_lost: Callable[[], bool]) -> None:
+        """Wait until a worker that is cut off has lost what it had. Each wait in vain halves the next one."""
+        loop = asyncio.get_running_loop()
+        if is_lost() or not self.loss_s:
+            return
+        end_s = loop.time() + self.loss_s
+        while not is_lost():
+            if loop.time() > end_s:
+                self.loss_s /= 2
+                return
+            await asyncio.sleep(PAUSE_S)
+        await asyncio.sleep(self.overlap_s)
+
+    async def catch_at_site(
+        self, point: Point, action: str, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
     ) -> dict[str, Any]:
+        """Do `catch` for the site of a point. If it chooses, wait for a rare site, and then for a steady one."""
+        if point.site != RAREST:
+            stop = Breakpoint(point, cancels, point.site, is_rare=not self.sites.is_steady(point.site))
+            stages = [(stop, (point.site,))] if point.site else []
+        else:
+            rare, others, steady = self.sites.choose(action, cancels, f"{point.call} {point.request}")
+            stages = [(Breakpoint(point, cancels, but=others, is_rare=True), rare)] if rare else []
+            stages += [(Breakpoint(point, cancels, steady), (steady,))] if steady else []
+        for stop, awaited in stages:
+            if found := await self.catch(stop, strike):
+                self.sites.had_turn(action, site := site_of(found["inside"], found["at"]), is_hit=True)
+                return found | {"site": site}
+            for site in awaited:
+                self.sites.had_turn(action, site, is_hit=False)
+        return {}
+
+    async def catch(self, stop: Breakpoint, strike: Callable[[str], Awaitable[bool]]) -> dict[str, Any]:
         """Set a breakpoint, and call `strike` with each worker that waits there until it returns True.
 
-        Each miss halves the wait at the next breakpoint, so that a lock that is stuck does not prolong the run.
+        Each miss at a common point halves the next wait, so that a lock that is stuck does not prolong the run.
 
         Returns:
             Which worker was hit where; empty if none was.
         """
-        self.breakpoint = stop = Breakpoint(point, cancels)
+        self.breakpoint = stop
         end_s = asyncio.get_running_loop().time() + max(REACH_MIN_S, self.reach_s * 0.5**self._misses)
         waiting: list[_Arrival] = []
         try:
             while arrival := await _next(stop.arrivals, end_s):
                 waiting.append(arrival)
-                if cancels and arrival.place == END:
+                if stop.cancels and arrival.place == END:
                     break
                 arrival.was_hit.set_result(await strike(arrival.worker))
                 if arrival.was_hit.result():
                     self._misses = 0
                     return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.place}
-            self._misses = 0 if arrival else self._misses + 1
+            self._misses = 0 if arrival else self._misses + (not stop.is_rare)
             return {}
         finally:
             self.breakpoint, stop.is_set = None, False

@@ -32,6 +32,7 @@ COVERAGE: Final = {
 
 KINDS_MAX: Final = 5
 _SPANS_MAX: Final = 40
+_FAULTS_MAX: Final = 5
 COLUMNS: Final = 100
 _CELL_CHARS: Final = 70
 
@@ -161,7 +162,9 @@ def during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -
     ]
     if not active:
         return "No fault was active."
-    return f"Active {'fault' if len(active) == 1 else 'faults'}: {'; '.join(active)}."
+    more = f"; and {len(active) - _FAULTS_MAX} later ones" if len(active) > _FAULTS_MAX + 1 else ""
+    shown = active[:_FAULTS_MAX] if more else active
+    return f"Active {'fault' if len(active) == 1 else 'faults'}: {'; '.join(shown)}{more}."
 
 
 def _anomalies(summary: Summary, history: History, columns: int, most: int) -> list[str]:

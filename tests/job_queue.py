@@ -9,6 +9,7 @@ its own. Modes:
     leases       at least once and never at the same time: a job stays until it is done, and its child holds a file lock
     unguarded    the same without that lock, so a job that outlasts its lease runs twice at once
     forgets      at most once: the server forgets a job before it hands it out. So it loses jobs, and leases repeat them
+    amnesic      as leases, but the server starts empty after a kill
     drains       the same, but after SIGTERM a worker finishes its job, so that a graceful stop loses none
 """
 
@@ -74,7 +75,7 @@ def serve(port, folder, mode):
                     self.wfile.write(f"{answer}\n".encode())
 
     journal.seek(0)
-    for line in journal.readlines():
+    for line in journal.readlines() if mode != "amnesic" else ():
         apply(*line.split())
     socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer(("127.0.0.1", int(port)), Handler).serve_forever()

@@ -5,13 +5,13 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.locks.workers import Life, Lives, name_of, was_cancelled
+from kingslayer.checkers.locks.workers import AGAIN, Life, Lives, name_of, was_cancelled
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
@@ -41,6 +41,7 @@ class Hold:
         alive_ns: its worker lived until this time at least.
         ending: the worker's next operation, which ends or renews the hold.
         disturbed_ns: from this time on, a former holder may have ended the hold.
+        retries: the releases that its worker sent after an ending of unknown outcome.
     """
 
     grant: Operation
@@ -48,19 +49,24 @@ class Hold:
     alive_ns: int = NEVER_COMPLETES
     ending: Operation | None = None
     disturbed_ns: int = NEVER_COMPLETES
+    retries: list[Operation] = field(default_factory=list)
 
     @property
     def late(self) -> Operation | None:
         """The ending, if it gives something back that the worker may have lost by then."""
         if self.ending is None or self.ending.invocation.f in GRANTS:
             return None
-        return self.ending if self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns) else None
+        return self.ending if self.retries or self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns) else None
 
     @property
     def completion(self) -> Operation | None:
         """The ending, if it certainly completed the task."""
         ending = self.ending
         return ending if ending and ending.invocation.f == "complete" and ending.answer and not self.late else None
+
+    def completion_before(self, other: Hold) -> bool:
+        """Return whether the task was completed before the other hold was asked for."""
+        return bool(self.completion and self.completion.end_ns < other.grant.begin_ns)
 
     @property
     def until_ns(self) -> int:
@@ -84,11 +90,11 @@ class OneHolder:
     Why it is sound: of two grants, one took effect first, and its hold must have ended before the other one returned.
     Two grants are an anomaly only if that is impossible in both orders. A hold may end as soon as its worker invokes
     anything else, or when its timeout has passed since the *invocation* of the grant. Without `checks_owner`, it may
-    also end by a late call of a former holder. That can make its own ending late in turn. A late call of unknown
-    outcome may take effect at any later time, but only once: so each one excuses all up to the first conflict that
-    nothing else explains. A hold may end when its worker's process dies. After a cancelled request, the same
-    object may be granted what that request got, so its timeouts count from there. A completion counts only if it
-    returned before its claim could have been lost.
+    also end by a late call of a former holder, such as a release that is tried again. That can make its own ending late
+    in turn. A late call of unknown outcome may take effect at any later time, but only once: so each one excuses all up
+    to the first conflict that nothing else explains. A hold may end when its worker's process dies. After a cancelled
+    request, the same object may be granted what that request got, so its timeouts count from there. A completion counts
+    only if it returned before its claim could have been lost.
 
     Args:
         timeout_s: how long a hold lasts at least; None: until its worker ends it.
@@ -106,8 +112,8 @@ class OneHolder:
         excuses: list[str] = []
         for task, holds in things.items():
             if not self.checks_owner:
-                excuses += _Disturbance(holds).excuses()
-            if pair := next(_conflicts(holds), None):
+                excuses += Disturbance(holds).excuses()
+            if pair := next(conflicts(holds), None):
                 found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
         if not found and (len(certain) < HOLDS_MIN or len(set(certain)) < 2):
@@ -122,6 +128,7 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
     """Return the holds of each task. Those of the lock or the leadership have the key None."""
     things: dict[str | None, list[Hold]] = defaultdict(list)
     last: dict[str, Hold] = {}
+    of_slot: dict[str | None, Hold] = {}
     length_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
     lives = Lives(history)
     cancelled: dict[tuple[str | None, Life | None], int] = {}
@@ -129,6 +136,8 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
         if hold := last.pop(operation.who, None):
             life = lives.of(hold.grant)
             hold.ending = None if life and life.gone_ns < operation.begin_ns else operation  # the dead send nothing
+        elif operation.invocation.value == AGAIN and operation.invocation.node in of_slot:
+            of_slot[operation.invocation.node].retries.append(operation)
         if operation.invocation.f not in GRANTS or operation.outcome == "fail":
             continue
         worker = (operation.invocation.node, life := lives.of(operation))
@@ -137,11 +146,12 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
         elif operation.answer:
             expiry_ns = min(cancelled.get(worker, operation.begin_ns) + length_ns, NEVER_COMPLETES)
             hold = last[operation.who] = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
+            of_slot[operation.invocation.node] = hold
             things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
     return dict(things)
 
 
-class _Disturbance:
+class Disturbance:
     """Notes for each hold from when on a late call may have ended it.
 
     Args:
@@ -160,21 +170,23 @@ class _Disturbance:
             return NEVER_COMPLETES
         return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
 
-    def excuses(self) -> Iterator[str]:
-        """Disturb the holds. Yield a remark for each conflict that only a call of unknown outcome explains."""
-        calls = [hold.late for hold in self._holds if hold.late]
+    def excuses(self) -> list[str]:
+        """Disturb the holds. Return a remark for each conflict that only a call of unknown outcome explains."""
+        calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
+        remarks = []
         for call in calls:
             if call.outcome != "info":
                 self._disturb(call.begin_ns, call.end_ns)
         for call in sorted((call for call in calls if call.outcome == "info"), key=lambda call: call.begin_ns):
-            pair = next(_conflicts(self._holds), None)
+            pair = next(conflicts(self._holds), None)
             if pair is None or (end_ns := pair[1].grant.end_ns) < call.begin_ns:
-                return
+                break
             self._disturb(call.begin_ns, end_ns)
-            yield (
+            remarks.append(
                 f"{name_of(pair[1].grant)} got what {name_of(pair[0].grant)} had at {seconds(end_ns)[0]}, which an "
                 f"earlier {call.invocation.f} of unknown outcome may explain: if it cannot, give checks_owner=True"
             )
+        return remarks
 
     def _disturb(self, begin_ns: int, end_ns: int) -> None:
         spans = [(begin_ns, end_ns)]
@@ -187,7 +199,7 @@ class _Disturbance:
                     spans.append((hold.late.begin_ns, hold.late.end_ns))
 
 
-def _conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
+def conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
     """Yield the pairs of holds of which neither can have come first."""
     active: list[Hold] = []
     for second in sorted(holds, key=lambda hold: hold.grant.end_ns):
@@ -200,7 +212,7 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
     kind, what = GRANTS[first.grant.invocation.f]
     (one, other), holder = seconds(first.grant.end_ns, second.grant.end_ns), name_of(first.grant)
     why = f"{holder} had not given it back"
-    if first.completion and first.completion.end_ns < second.grant.begin_ns:
+    if first.completion_before(second):
         kind, why = "claimed after its completion", f"{holder} had completed it"
     elif first.completion and first.completion.begin_ns <= second.grant.end_ns:
         why = f"{holder} completed it, and never gave it back"
@@ -213,9 +225,16 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
     if cause and cause.late:
         summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
         evidence += [cause.grant, cause.late]
+    elif retry := next((each for hold in holds for each in hold.retries if _is_between(each, first, second)), None):
+        summary += f". Meanwhile {name_of(retry)} tried its release again"
+        evidence.append(retry)
     elif newcomer := _newcomer(history, first.grant.end_ns, second.grant.end_ns):
         summary += f". Meanwhile {name_of(newcomer)} had started, and made its object"
     return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=f"But {why}.")
+
+
+def _is_between(call: Operation, first: Hold, second: Hold) -> bool:
+    return call.events[-1].time >= first.grant.begin_ns and call.begin_ns <= second.grant.end_ns
 
 
 def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:

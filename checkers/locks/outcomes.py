@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -11,18 +12,24 @@ from kingslayer.checkers.every_run.stats import op_table
 from kingslayer.checkers.locks.workers import name_of
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
-from kingslayer.history.op import TIMED_OUT
+from kingslayer.history.op import HEAL, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 
 CALLS_MIN: Final = 5
+_OF_CONNECTIONS: Final = re.compile(
+    r"connect|broken ?pipe|eof|incomplete ?read|socket|ssl|transport|closed|unavailable|unreachable|killed|cancelled",
+    re.IGNORECASE,
+)
+"""Such an error says nothing of what the server did, so it is no refusal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcomes:
     """The calls had answers, and the faults took place.
 
-    Detects: nothing that is an anomaly. It remarks on a worker that hangs without a fault, and on a method of which
-    most outcomes are unknown. The verdict is unknown if faults were planned, and none could be injected.
+    Detects: nothing that is an anomaly. It remarks on a worker that hangs without a fault, on a method of which most
+    outcomes are unknown, and if faults of connections hit none. The verdict is unknown if faults were planned, and none
+    could be injected.
 
     Cannot detect: why a worker hangs.
 
@@ -40,7 +47,7 @@ class Outcomes:
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
         troubled = [each for each in history.operations() if each.completion and each.completion.error]
-        reasons = (*self._hangs(history, troubled), *_mostly_unknown(history, troubled))
+        reasons = (*self._hangs(history, troubled), *_mostly_unknown(history, troubled), *_idle_links(history))
         if history.missed and not history.faults:
             return Verdict(
                 status="unknown",
@@ -64,10 +71,21 @@ class Outcomes:
 
 def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator[str]:
     for f, counts in op_table(history).items():
-        unknown = (each.completion for each in troubled if (each.invocation.f, each.outcome) == (f, "info"))
-        errors = Counter(completion.error for completion in unknown if completion and completion.error != TIMED_OUT)
+        unknown = [each for each in troubled if (each.invocation.f, each.outcome) == (f, "info")]
+        errors = Counter(str(each.events[-1].error) for each in unknown if each.events[-1].error != TIMED_OUT)
         if counts.invoke >= CALLS_MIN and 2 * errors.total() > counts.invoke:
-            yield (
-                f"{errors.total():,} of {counts.invoke:,} calls of {f} have an unknown outcome, mostly after "
-                f"{errors.most_common(1)[0][0]}: if the library refuses in this way, name it in refusals"
-            )
+            error = errors.most_common(1)[0][0]
+            first_ns = next(each.events[-1].time for each in unknown if each.events[-1].error == error)
+            may_refuse = not _OF_CONNECTIONS.search(error) and all(first_ns < each.inject_ns for each in history.faults)
+            advice = ": if the library refuses in this way, name it in refusals" if may_refuse else ""
+            share = f"{errors.total():,} of {counts.invoke:,} calls of {f}"
+            yield f"{share} have an unknown outcome, mostly after {error}{advice}"
+
+
+def _idle_links(history: History) -> Iterator[str]:
+    healed = (
+        op.value.get("evidence") for op in history.non_client_events if op.f == HEAL and isinstance(op.value, dict)
+    )
+    hits = [each["connections"] for each in healed if isinstance(each, dict) and "connections" in each]
+    if hits and not any(hits):
+        yield f"none of the {len(hits)} faults of connections hit a connection of a worker"

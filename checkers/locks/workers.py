@@ -10,8 +10,14 @@ import msgspec
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import GONE
 
+CANCEL: Final = "cancel"
+"""The family of faults that cancels a call."""
 CANCELLED: Final = "cancelled at"
 """How the error of a call begins that a fault has cancelled."""
+AGAIN: Final = "again"
+"""The value of a release that the same object tries again, after one of unknown outcome."""
+REFUSED: Final = "refused"
+"""How the error of a call begins to which the library has said no."""
 
 
 def name_of(operation: Operation) -> str:
@@ -31,11 +37,13 @@ class Life(msgspec.Struct, frozen=True):
         born_ns: when its object was made.
         alive_ns: until when it certainly lived.
         gone_ns: when it was known to be closed or dead.
+        is_unheard: the server has refused all its connections, so none of its calls did anything.
     """
 
     born_ns: int
     alive_ns: int
     gone_ns: int = 0
+    is_unheard: bool = False
 
 
 class Lives:
@@ -46,9 +54,13 @@ class Lives:
         for event in history.non_client_events:
             if event.f == GONE:
                 life = history.value(event, Life)
-                self._by_slot[event.node].append(Life(life.born_ns, life.alive_ns, event.time))
+                self._by_slot[event.node].append(msgspec.structs.replace(life, gone_ns=event.time))
 
     def of(self, operation: Operation) -> Life | None:
         """Return the life of the worker that called an operation; None if that worker may still run."""
         lives = self._by_slot.get(operation.invocation.node, ())
         return next((life for life in lives if life.born_ns <= operation.begin_ns <= life.gone_ns), None)
+
+    def is_in_doubt(self, operation: Operation) -> bool:
+        """Return whether an operation has an unknown outcome, and may have reached the server."""
+        return operation.outcome == "info" and not ((life := self.of(operation)) and life.is_unheard)

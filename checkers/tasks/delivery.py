@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -9,8 +10,8 @@ from itertools import pairwise
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.locks.holders import GRANTS, holds_of
-from kingslayer.checkers.locks.workers import Lives, name_of, was_cancelled
+from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
+from kingslayer.checkers.locks.workers import CANCEL, REFUSED, Lives, name_of, was_cancelled
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.verdict import Verdict
@@ -27,11 +28,12 @@ class Delivery:
 
     Cost: O(n).
 
-    Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task. If
-    claims expire and its worker is gone, the task must come back, unless that was its second worker. More tasks must
-    be missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The
-    wait begins with the first empty answer after all other work, the last heal, and the end of those workers. Each
-    answer adds at most a tenth of `wait_s` to it, so a machine that stalls does not use it up.
+    Why it is sound: only acknowledged submissions count. Each claim of unknown outcome may have taken one task, unless
+    it reached no server. If claims expire and its worker is gone, the task must come back, unless it has used up its
+    deliveries. A queue allows two, or as many as it was seen to give to a task whose workers died. More tasks must be
+    missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The wait
+    begins with the first empty answer after all other work, the last heal, and the end of those workers. Each answer
+    adds at most a tenth of `wait_s` to it, so a machine that stalls does not use it up.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
@@ -45,9 +47,10 @@ class Delivery:
     def check(self, history: History) -> Verdict:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
         missing, lives = _missing(history), Lives(history)
-        unknown = [claim for claim in history.operations(["claim"]) if claim.outcome == "info"]
+        unknown = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
         gone_ns = [life.gone_ns for claim in unknown if self.expires and (life := lives.of(claim))]
-        needed = sorted(2 if each.invocation.f == "submit" else 1 for each in missing)  # claims that lose each task
+        allowed = _deliveries(history)
+        needed = sorted(allowed - (each.invocation.f == "die") for each in missing)  # claims that lose each task
         if sum(needed[: max(0, len(needed) - (len(unknown) - len(gone_ns)))]) <= len(gone_ns):
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
@@ -81,7 +84,8 @@ class Succession:
     Why it is sound: the last grant was given back, or its timeout is part of the wait. Whoever else may hold the lock
     had a call of unknown outcome. Then holds must expire, or the call was a request that was cancelled. The wait begins
     when that worker is gone, so that it renews nothing. It is measured as in Delivery, so neither a stall nor a fault
-    uses it up.
+    uses it up. A release of unknown outcome leaves no doubt if somebody else got the lock afterwards, or if it was
+    tried again without a fault in its way, and the library said that it has released the lock or does not have it.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
@@ -97,13 +101,16 @@ class Succession:
     def check(self, history: History) -> Verdict:
         """Look at the time after the last grant."""
         operations = [*history.operations()]
-        last = max(holds_of(history, None).get(None, ()), key=lambda hold: hold.grant.end_ns, default=None)
+        holds = holds_of(history, None).get(None, ())
+        last = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
         end_ns = max((each.completion.time for each in operations if each.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, ())
         grant, ending, lives = last.grant, last.ending, Lives(history)
-        is_given_back = ending and ending.answer and ending.invocation.f != "die"
-        doubts = [each for each in operations if each.outcome == "info"]
+        retry = _answered_retry(history, last)
+        is_given_back = retry or (ending and ending.answer and ending.invocation.f != "die")
+        settled = {each.row for hold in holds if retry or hold is not last for each in _releases(hold)}
+        doubts = [each for each in operations if lives.is_in_doubt(each) and each.row not in settled]
         if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
             doubts.append(ending)  # a fault may have kept it from the server
         gone_ns = [
@@ -119,7 +126,8 @@ class Succession:
             return Verdict(status="unknown", reasons=(reason,))
         why = "was given back" if is_given_back and not (cause and self.expires) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
-        evidence = events_of(*filter(None, (grant, ending, cause, refusals[0], refusals[-1])))
+        summary += f"; {_told(ending)}, and it was tried again" if retry and ending else ""
+        evidence = events_of(*filter(None, (grant, ending, retry, cause, refusals[0], refusals[-1])))
         return verdict_of(
             self.name, [Finding("stuck", summary + since, evidence, why=f"But it {why}.", wrong=refusals[-1])]
         )
@@ -127,6 +135,24 @@ class Succession:
     def _ends(self, call: Operation) -> bool:
         """Return whether what a call may have left behind must end when its worker is gone."""
         return self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
+
+
+def _releases(hold: Hold) -> list[Operation]:
+    return [each for each in (hold.ending, *hold.retries) if each and each.invocation.f == "release"]
+
+
+def _answered_retry(history: History, hold: Hold) -> Operation | None:
+    """Return the release that was tried again last, if the library answered it, and no fault was in its way."""
+    if not hold.retries or (end := (retry := hold.retries[-1]).completion) is None:
+        return None
+    is_disturbed = any(
+        each.kind != CANCEL  # it hits only its own call
+        and each.inject_ns <= end.time
+        and retry.begin_ns <= (each.end_ns or NEVER_COMPLETES)
+        for each in history.faults
+    )
+    is_answered = retry.answer or (end.type == "fail" and str(end.error).startswith(REFUSED))
+    return retry if is_answered and not is_disturbed else None
 
 
 def _told(call: Operation) -> str:
@@ -148,6 +174,17 @@ def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
 def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
     """Return whether workers asked for so long. A gap counts for a tenth of it at most."""
     return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
+
+
+def _deliveries(history: History) -> int:
+    """Return how often the queue hands out a task at least, if each of its workers dies."""
+    claims = holds_of(history, None)
+    deaths = Counter(
+        each.invocation.key
+        for each in history.operations(["die"])
+        if each.end_ns < claims[each.invocation.key][-1].grant.end_ns
+    )
+    return 1 + max(deaths.values(), default=1)
 
 
 def _missing(history: History) -> list[Operation]:

@@ -69,6 +69,7 @@ class Relay:
         targets: new connections go to these.
         ports: the relay's own, one for each target. They stay the same after `stop` and `start`.
         carried: how many bytes have come, by route.
+        accepted, refused: how many connections have come, and how many of them the server has refused, by route.
         hits: how many connections the last trouble has hit, by route.
     """
 
@@ -77,6 +78,8 @@ class Relay:
         self.ip = ip or LOOPBACK
         self.ports = [port if ip else 0 for _, port in targets]
         self.carried: Counter[int] = Counter()
+        self.accepted: Counter[int] = Counter()
+        self.refused: Counter[int] = Counter()
         self.hits: Counter[int] = Counter()
         self._servers: list[asyncio.Server] = []
         self._connections: set[Connection] = set()
@@ -134,6 +137,7 @@ class Relay:
         assert task is not None
         connection = Connection(route, task, [writer])
         self._connections.add(connection)
+        self.accepted[route] += 1
         try:
             with suppress(asyncio.CancelledError):  # a reset cancels it, and asyncio would log that
                 await self._connect(connection, reader)
@@ -155,6 +159,7 @@ class Relay:
             pass
         except* OSError:
             has_failed = True
+            self.refused[connection.route] += len(connection.ends) == 1
         if has_failed:
             await self._silence(connection)
             return

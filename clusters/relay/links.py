@@ -33,6 +33,23 @@ class Way(NamedTuple):
     ip: str = ""
 
 
+class Usage(NamedTuple):
+    """What a link has done so far.
+
+    Attributes:
+        carried_bytes: how much the clients and the server have sent.
+        refused, others: how many connections the server has refused, and how many it has not, or not yet.
+    """
+
+    carried_bytes: int
+    refused: int
+    others: int
+
+    def was_only_refused(self, before: Usage) -> bool:
+        """Return whether clients have tried to reach the server since `before`, and none did."""
+        return self.refused > before.refused and self._replace(refused=before.refused) == before
+
+
 class RelayLink:
     """Implements relays.Link. It is made in the thread of the relays, and used from the run's."""
 
@@ -57,6 +74,12 @@ class RelayLink:
     def carried_bytes(self) -> int:
         """How much the clients and the server have sent so far."""
         return sum(self._relay.carried[route] for route in range(self._test_route))
+
+    def usage(self) -> Usage:
+        """Return what it has done so far."""
+        refused = sum(self._relay.refused[route] for route in range(self._test_route))
+        accepted = sum(self._relay.accepted[route] for route in range(self._test_route))
+        return Usage(self.carried_bytes, refused, accepted - refused)
 
     def lead_to(self, target: tuple[str, int]) -> None:
         """Replace the first target, for new connections."""

@@ -45,6 +45,7 @@ class Recorder:
     Attributes:
         clients: number of the clients' events so far, by type.
         exceptions: the first unexpected exception of each kind, in a sentence.
+        methods: the user's method that does an operation, where it has another name.
 
     Raises:
         ClusterError: the file cannot be created.
@@ -65,6 +66,7 @@ class Recorder:
         self._start_ns = clock_ns()
         self.clients: dict[EventType, int] = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
         self.exceptions: list[str] = []
+        self.methods: dict[str, str] = {}
         self._kinds: set[tuple[str, str, str]] = set()
         self._mistakes: set[str] = set()
 
@@ -136,7 +138,7 @@ class Recorder:
         """
         if not is_unexpected(error):
             return
-        text = describe(error)
+        text, during = describe(error), self.methods.get(during, during)
         kind = (during, text.partition(":")[0], text.rpartition(" at ")[2])
         if kind in self._kinds or len(self._kinds) == EXCEPTIONS_MAX:
             return

@@ -9,6 +9,7 @@ from typing import Final
 
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT
 from kingslayer.generator.script import Script
+from kingslayer.harness.subjects.shared.traffic import Traffic
 from kingslayer.history.op import Call
 
 LOOK_S: Final = 0.02
@@ -26,6 +27,7 @@ class Ledger:
         patience_s: how long the queue may take to hand out a job again.
         missing: the jobs that were acknowledged, and have not run to their end.
         ready: the workers that have begun a job since their last disturbance.
+        traffic: notices workers that go round their links.
     """
 
     workers: Collection[str]
@@ -33,6 +35,7 @@ class Ledger:
     patience_s: float
     missing: set[str] = field(default_factory=set)
     ready: set[str] = field(default_factory=set)
+    traffic: Traffic = field(default_factory=lambda: Traffic({}))
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
     _submitted_by: dict[str, str] = field(default_factory=dict)
     _waiting: dict[str, float] = field(default_factory=dict)
@@ -50,6 +53,7 @@ class Ledger:
 
     def began(self, job: str, worker: str) -> None:
         """Note the beginning of a run."""
+        self.traffic.told(worker, job)
         self._waiting.pop(job, None)
         if worker not in self.ready or not (self.is_probe(job) or job in self._ended):
             self._wait_anew()
@@ -103,6 +107,7 @@ class Ledger:
             return
         job = f"j{next(self._numbers)}"
         self._submitted_by[job], self._waiting[job] = f, now_s
+        self.traffic.mark(job)
         if (yield Call(f, job, job)) == "ok" and f == SUBMIT and job not in self._ended:
             self.missing.add(job)
 

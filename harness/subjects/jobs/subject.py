@@ -34,7 +34,7 @@ from kingslayer.harness.subjects.jobs.runs import ASK_S, WARM_UP, Runs
 from kingslayer.harness.subjects.jobs.submitter import Submitter
 from kingslayer.harness.subjects.jobs.workers import WorkerProcess
 from kingslayer.harness.subjects.shared.checks import current_test
-from kingslayer.harness.subjects.shared.faults import chosen, planned, worker_faults
+from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
 from kingslayer.harness.subjects.shared.served import FolderOf, Served, nemesis_of, server_faults, serving
 from kingslayer.harness.subjects.shared.server import Server
@@ -98,6 +98,7 @@ class Queue(Subject):
                 serve = serving(self.server, [CLIENT, *names], FolderOf(run))
                 self._served = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = self._served.relays
+                self._ledger.traffic = traffic_of(self.schedule, self._served.relays)
             daemons = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
             await stack.enter_async_context(self._runs.listening())
             for name in names:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,16 +14,18 @@ from typing import Any, Final
 
 from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, OpError
 from kingslayer.checkers.locks.holders import GRANTS
-from kingslayer.checkers.locks.workers import CANCELLED
+from kingslayer.checkers.locks.workers import AGAIN, CANCELLED
 from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.instance import ANSWERS, CAMPAIGN, OVER, Instance
 from kingslayer.harness.subjects.library.processes import Process
 from kingslayer.harness.subjects.library.slots import Slot
-from kingslayer.harness.subjects.library.work import Board
 from kingslayer.harness.subjects.shared.served import Served
+from kingslayer.harness.subjects.shared.traffic import Traffic
 from kingslayer.harness.subjects.shared.traps import Trap
 from kingslayer.history.op import GONE, Call
 from kingslayer.nemesis import Nemesis
+from kingslayer.nemesis.sites import AWAIT, END, Aim
 from kingslayer.nemesis.workers import Breakpoint, WorkerGroup
 from kingslayer.options.config import Schedule
 
@@ -32,6 +34,9 @@ TURN_S: Final = 0.25
 
 CALLS_AFTER_CANCEL: Final = 8
 """So often an object is still asked for something after a cancel, as in a real program: it may be confused now."""
+
+RELEASES_MAX: Final = 3
+"""So often an object is asked to release the lock, until the outcome is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +47,8 @@ class Shared:
         methods: those of the user's class that the run calls.
         timeout_s: after which a hold may expire; None if the run does not test that.
         keeps: says for each cancelled call that takes something whether its object stays in use, or is closed at once.
+        traffic: notices workers that go round their links.
+        watched: the methods in whose calls faults can come, so that their places are noted.
         kept: by slot, a client whose object stays in use.
         turn: is held by the request that goes first.
     """
@@ -55,6 +62,8 @@ class Shared:
     methods: Mapping[str, bool]
     timeout_s: float | None
     keeps: Iterator[bool]
+    traffic: Traffic
+    watched: Collection[str]
     kept: dict[str, FunctionClient] = field(default_factory=dict)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -67,21 +76,23 @@ class FunctionClient:
         self._worker: Instance | Process | None = None
         self._calls_left: int | None = None
         self._stays = False
-        self._alive_ns = self._asked_ns = self._carried_bytes = 0
+        self._alive_ns = self._asked_ns = self._carried_bytes = self._releases = 0
+        self._called: set[str] = set()
 
     async def open(self) -> None:
         """Make the object of a new worker, unless the last one stays in use."""
         if self._worker is not None:
             return
-        slot, self._calls_left = self._slot, None
+        slot, server, self._calls_left, self._called = self._slot, self._shared.server, None, set()
         self._worker = worker = await slot.take()
         self._name = self._board.new_name(slot.name)
         self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
+        self._usage = server.relays[slot.name].usage() if server else None
         if isinstance(worker, Process):
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [slot.address]))
         self._board.present.add(slot.name)
-        if server := self._shared.server:
+        if server:
             self._carried_bytes = server.relays[slot.name].carried_bytes
 
     async def close(self, is_polite: bool = True) -> None:
@@ -114,15 +125,18 @@ class FunctionClient:
             case "claim":
                 return await self._claim()
             case "acquire":
-                if not await self._call("acquire"):
-                    raise Definite("the lock is taken", None)
-                if self._board.has_record_lock is None:
-                    self._board.has_record_lock = isinstance(self._worker, Instance) and _has_record_lock()
+                await self._acquire()
+            case "release":
+                await self._release(is_retry=call.value == AGAIN)
             case "lead" if CAMPAIGN in self._shared.methods:
                 return {"term": await self._term()}
             case "lead":
                 if (leader := await self._call("leader")) != self._name:
                     raise Definite("not the leader", leader)
+                self._took_over(None)
+            case "submit":
+                self._shared.traffic.mark(call.key)
+                await self._call("submit", call.key)
             case "die":
                 await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.timeout_s)
             case _:
@@ -134,12 +148,48 @@ class FunctionClient:
         await self.close(is_polite)
         await self.open()
 
+    async def _acquire(self) -> None:
+        try:
+            if not await self._call("acquire"):
+                raise Definite("the lock is taken", None)
+        except Definite:
+            self._board.refusals += 1
+            raise
+        self._took_over(self._slot.name)
+        if self._board.has_record_lock is None:
+            self._board.has_record_lock = isinstance(self._worker, Instance) and _has_record_lock()
+
+    async def _release(self, is_retry: bool) -> None:
+        """Release the lock. If the outcome is unknown, keep the object for another try, and for nothing else."""
+        self._releases = self._releases + 1 if is_retry else 1
+        try:
+            await self._call("release", is_retry=is_retry)
+        except (Definite, ContractError):
+            raise
+        except Exception:
+            if self._releases < RELEASES_MAX and not (isinstance(self._worker, Process) and self._worker.has_ended):
+                self._stays, self._calls_left = True, 0
+                self._board.unreleased.add(self._slot.name)
+            raise
+        self._board.is_free |= self._board.holder == self._slot.name
+
+    def _took_over(self, news: str | None) -> None:
+        """Note a grant. If another worker had the last one, this one has heard from the server since the mark."""
+        if self._board.holder != self._slot.name:
+            self._shared.traffic.told(self._slot.name, news)
+            self._shared.traffic.mark(news)
+
     async def _claim(self) -> str:
-        task: str | None = await self._call("claim")
+        try:
+            task: str | None = await self._call("claim")
+        except BaseException as error:
+            self._board.doubts += not (isinstance(error, Definite) or self._is_unheard())
+            raise
         if task is None:
             raise Definite("no task", None)
         if task not in self._board.claims:
             raise ContractError(f"claim returned {task!r}, which this run did not submit: begin with an empty queue")
+        self._shared.traffic.told(self._slot.name, task)
         self._board.claimed(self._slot.name, task)
         return task
 
@@ -149,18 +199,19 @@ class FunctionClient:
             await self._replace()
         if term <= 0:
             raise Definite("not the leader", None)
+        self._took_over(None)
         return term
 
-    async def _call(self, method: str, *args: str) -> Any:
+    async def _call(self, method: str, *args: str, is_retry: bool = False) -> Any:
         faults = self._shared.faults
         sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s(self._shared.schedule)
         try:
-            answer = await self._send(method, args)
+            answer = await self._send(method, args, None if is_retry else self._shared.workers.breakpoint)
         except Indefinite as reason:
             self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
             raise
         except ContractError as mistake:
-            if faults.has_begun:  # a library with a broken connection may raise anything
+            if faults.has_begun or is_retry:  # a library with a broken connection may raise anything
                 raise ClientError(mistake.message) from mistake
             raise
         self._alive_ns = sent_ns
@@ -178,50 +229,76 @@ class FunctionClient:
             # A task or a leadership may have come while the object was made. A lock comes only when it is asked for.
             server.require_used(self._slot.name, self._carried_bytes if method == "acquire" else 0)
 
-    async def _send(self, method: str, args: tuple[str, ...]) -> Any:
-        """Call a method, with the trap if one is set for it.
+    async def _send(self, method: str, args: tuple[str, ...], stop: Breakpoint | None) -> Any:
+        """Call a method, and let it stop at the breakpoint if that is meant for it.
 
-        An async request stops at a wait, before it is known to win. So it has the trap only if it is likely to, and
-        the others let it go first.
+        An async request stops at a wait, before it is known to win. So it stops only if it is likely to, and the others
+        let it go first.
         """
         assert self._worker is not None
-        worker, trap, turn = self._worker, self._shared.workers.breakpoint, self._shared.turn
-        if trap is None or trap.point.call != ("take" if method in ANSWERS else "give") or self._is_late(method):
-            return await worker.call(method, args, None)
-        if not self._shared.methods[method]:
-            return await worker.call(method, args, None if trap.cancels else self._trap(trap, method))
-        if method not in ANSWERS:
-            return await worker.call(method, args, self._trap(trap, method))
+        if method not in self._shared.watched:
+            return await self._worker.call(method, args, None)
+        aim, turn = self._aim(stop, method) if stop else Aim(), self._shared.turn
+        at_wait = self._shared.methods[method] and (aim.request or aim.place.startswith(AWAIT))
+        if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare):
+            return await self._watch(method, args, stop, aim)
         try:
             await asyncio.wait_for(turn.acquire(), TURN_S)
         except TimeoutError:
-            return await worker.call(method, args, None)
+            return await self._watch(method, args, stop, Aim())
         try:
-            may_get = self._board.may_get(self._slot.name, method)
-            return await worker.call(method, args, self._trap(trap, method) if may_get else None)
+            return await self._watch(method, args, stop, aim if self._board.may_get(self._slot.name, method) else Aim())
         finally:
             turn.release()
+
+    def _aim(self, stop: Breakpoint, method: str) -> Aim:
+        """Return where a call stops."""
+        is_wasted = method not in self._called if stop.is_rare else self._is_late(method)
+        if is_wasted or (stop.cancels and not self._shared.methods[method]):
+            return Aim()
+        return stop.aim(method, "take" if method in ANSWERS else "give")
+
+    async def _watch(self, method: str, args: tuple[str, ...], stop: Breakpoint | None, aim: Aim) -> Any:
+        """Call a method with a trap, and note the places that it passes.
+
+        The places of an object's first call do not count. They are mostly those of a handshake, and would seem rare.
+        """
+        assert self._worker is not None
+        trap, has_succeeded = Trap(aim, partial(self._reached, stop, method), set()), False
+        try:
+            answer = await self._worker.call(method, args, trap)
+            has_succeeded = answer == self._name if method == "leader" else bool(answer) or method not in ANSWERS
+            return answer
+        finally:
+            places = trap.passed if method in self._called else set()
+            places |= {END} if has_succeeded and method in ANSWERS else set()
+            self._shared.workers.sites.passed(method, places, has_succeeded)
+            self._called.add(method)
 
     def _is_late(self, method: str) -> bool:
         """Return whether a call gives back what may have expired. It has little to do, and would waste a trap."""
         timeout_s, age_s = self._shared.timeout_s, (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
         return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
 
-    def _trap(self, trap: Breakpoint, method: str) -> Trap:
-        async def reached(place: str) -> bool:
-            is_cancelled = await trap.reached(self._slot.name, method, place) and trap.cancels
-            if is_cancelled and method in ANSWERS and next(self._shared.keeps):
-                self._calls_left = CALLS_AFTER_CANCEL
-            return is_cancelled
-
-        return Trap(trap.point.request, reached)
+    async def _reached(self, stop: Breakpoint | None, method: str, place: str) -> bool:
+        """Wait at a breakpoint, and return whether the call is to be cancelled."""
+        is_cancelled = stop is not None and await stop.reached(self._slot.name, method, place) and stop.cancels
+        if is_cancelled and method in ANSWERS and next(self._shared.keeps):
+            self._calls_left = CALLS_AFTER_CANCEL
+        return is_cancelled
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, slot = self._shared.recorder, self._slot.name
         life = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
         if not is_on_purpose:
             recorder.exception("run", slot, ClientError("its process has ended by itself"))
-        recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life)
+        unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}
+        recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life | unheard)
+
+    def _is_unheard(self) -> bool:
+        """Return whether the server has refused every connection of this object."""
+        server, before = self._shared.server, self._usage
+        return bool(server and before and server.relays[self._slot.name].usage().was_only_refused(before))
 
 
 def _has_record_lock() -> bool:

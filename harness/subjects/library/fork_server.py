@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
+import select
 import signal
 import socket
 import sys
@@ -28,6 +29,7 @@ from kingslayer.clusters.processes.frames import Answer, Cancel, decode, encode,
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.library.instance import Instance
 from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.nemesis.sites import Aim
 
 PRELOADED: Final = ("pytest", "cloudpickle", "kingslayer.harness.subjects.library.run")
 """What the module of a test imports."""
@@ -37,12 +39,12 @@ Modules = Mapping[str, tuple[str | None, list[str] | None]]
 
 
 class Request(NamedTuple):
-    """Call `load`, or a method of the Instance. With a `trap`, a call stops before its request of that number."""
+    """Call `load`, or a method of the Instance. With an `aim`, a call has a trap."""
 
     number: int
     method: str
     args: tuple[Any, ...]
-    trap: int = 0
+    aim: Aim | None = None
 
 
 class GoOn(NamedTuple):
@@ -79,7 +81,7 @@ class _Worker:
             task = self._tasks[message.number] = asyncio.create_task(self._do(message))
             task.add_done_callback(lambda _: self._tasks.pop(message.number))
         elif isinstance(message, GoOn):
-            if not (decision := self._trapped.pop(message.number)).done():
+            if (decision := self._trapped.pop(message.number, None)) and not decision.done():
                 decision.set_result(message.is_cancelled)
         elif message.number in self._tasks:
             self._tasks[message.number].cancel()
@@ -99,6 +101,10 @@ class _Worker:
             self._writer.write(encode(Answer(request.number, place, last=False)))
             return bool(await decision)
 
+        def block(place: str) -> None:
+            self._writer.write(encode(Answer(request.number, place, last=False)))
+            select.select([self._writer.get_extra_info("socket")], [], [])  # until GoOn comes
+
         match request.method:
             case "load":
                 modules, recipe = request.args
@@ -109,8 +115,12 @@ class _Worker:
                 return await self._instance.open(*request.args)
             case "close":
                 return await self._instance.close()
-        trap = Trap(request.trap, reached) if request.trap else None
-        return await self._instance.call(request.method, request.args, trap)
+        trap = None if request.aim is None else Trap(request.aim, reached, set(), block)
+        try:
+            return await self._instance.call(request.method, request.args, trap)
+        finally:
+            if trap is not None and trap.passed:
+                self._writer.write(encode(Answer(request.number, {*trap.passed}, last=False)))
 
 
 async def _work(channel: socket.socket) -> None:

@@ -12,10 +12,11 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import ContractError, Definite, NotLeader, OpError, describe
 from kingslayer.api.plain_values import as_type, plain
+from kingslayer.checkers.locks.workers import REFUSED
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.shared.caller import Caller
 from kingslayer.harness.subjects.shared.traps import Trap
-from kingslayer.nemesis.workers import END
+from kingslayer.nemesis.sites import END
 
 Connect = Callable[..., Any]
 """Takes the name of a new worker, and its address if there is a server. Returns an object with its functions."""
@@ -130,11 +131,12 @@ class Instance:
             raise Definite(refusal.error) from None
         except Exception as error:
             if method != CAMPAIGN and not isinstance(error, OpError) and self._recipe.is_refusal(error):
-                raise Definite(f"refused: {describe(error)}", None) from None
+                raise Definite(f"{REFUSED}: {describe(error)}", None) from None
             if isinstance(error, MISTAKES):
                 raise self._wrong(method, f"raised {describe(error)}") from error
             raise
-        if trap is not None and (answer == self._name if method == "leader" else answer or method not in ANSWERS):
+        has_succeeded = answer == self._name if method == "leader" else answer or method not in ANSWERS
+        if has_succeeded and trap is not None and trap.aim.includes(END):
             await trap.reached(END)
         return answer
 
@@ -142,7 +144,7 @@ class Instance:
         answer = await self._caller().call(partial(getattr(self._functions, method), *args), trap)
         if method not in ANSWERS:
             if isinstance(answer := plain(answer), int) and not answer:  # False, or a count of no rows
-                raise Definite("refused")
+                raise Definite(REFUSED)
             return None
         kind, expected = ANSWERS[method]
         if not isinstance(answer := as_type(answer, kind), kind):

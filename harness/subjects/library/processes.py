@@ -64,10 +64,13 @@ class Process:
         number = next(self._numbers)
         answers = self._waiting[number] = asyncio.Queue()
         try:
-            self._send(Request(number, method, args, trap.request if trap else 0))
+            self._send(Request(number, method, args, trap.aim if trap else None))
             while not (answer := await answers.get()).last:
                 assert trap is not None
-                self._send(GoOn(number, await trap.reached(answer.value)))
+                if isinstance(answer.value, set):
+                    trap.passed.update(answer.value)
+                else:
+                    self._send(GoOn(number, await trap.reached(answer.value)))
         except asyncio.CancelledError:
             self._send(Cancel(number))
             raise

@@ -25,6 +25,7 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
     time_limit: float
     patience: float
     deadline: float | None = None
+    renews: bool = False
 
     @property
     def tested_timeout_s(self) -> float | None:

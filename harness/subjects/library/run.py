@@ -33,6 +33,7 @@ class Workers:
             method `close`, it is called at the end.
         timeout: seconds after which a claim, a lock or a leadership may expire; None if they never do.
         checks_owner: you promise that a worker cannot give back what has expired and now belongs to another one.
+        renews: you promise that a lock or a claim renews itself, for as long as no fault hits its worker.
         deadline: seconds for which a leader may go on after another one has started; by default the timeout. Only for
             a library that elects by callbacks.
         refusals: the exceptions by which your methods say no, and nothing has happened: classes, or parts of messages.
@@ -55,6 +56,7 @@ class Workers:
     _: KW_ONLY
     timeout: checks.OptionalSeconds = None
     checks_owner: bool = False
+    renews: Annotated[bool, Option("Give True or False.")] = False
     deadline: Annotated[float | None, Option("Give a number of seconds.", least=0, most=RUN_S_MAX)] = None
     refusals: Refusal | Sequence[Refusal] = ()
     count: checks.Count = 8
@@ -120,8 +122,17 @@ class Workers:
         usual_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
         given = checks.config_of("library", self._name, kind.name, values, usual_s)
         config, store = varied(given, self.store)
+        if self.renews and not (timeout_s and kind in (LOCK, CLAIMS)):
+            raise UsageError(
+                "renews=True is for check_lock and check_claims, and needs the length of a lease as timeout"
+            )
         promises = Promises(
-            timeout_s, bool(self.checks_owner), config.time_limit_s, values["patience"], values.get("deadline")
+            timeout_s,
+            bool(self.checks_owner),
+            config.time_limit_s,
+            values["patience"],
+            values.get("deadline"),
+            self.renews,
         )
         server = None if self.server is None else Server.of(self.server)
         recipe = Recipe(self.connect, self._refusals, values["virtual_time"])

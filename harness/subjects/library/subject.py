@@ -17,6 +17,9 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, OpError, UsageError, describe
+from kingslayer.api.nodes import Role
+from kingslayer.checkers.locks.reach import NEVER_HIT
+from kingslayer.checkers.locks.renewals import LONG_TIMEOUTS
 from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
 from kingslayer.harness.run.judge import Criteria
@@ -24,23 +27,26 @@ from kingslayer.harness.run.runner import Job, Run, Started, Subject
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
+from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.client import FunctionClient, Shared
-from kingslayer.harness.subjects.library.criteria import criteria
+from kingslayer.harness.subjects.library.criteria import criteria, reach
 from kingslayer.harness.subjects.library.instance import CAMPAIGN, MISTAKES, Recipe
 from kingslayer.harness.subjects.library.processes import forking
-from kingslayer.harness.subjects.library.promises import Promises
+from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
 from kingslayer.harness.subjects.library.real_clocks import refusing_real_clocks
 from kingslayer.harness.subjects.library.slots import Slot
-from kingslayer.harness.subjects.library.work import Board, Work, newcomers
+from kingslayer.harness.subjects.library.work import Work, newcomers
 from kingslayer.harness.subjects.shared.checks import current_test
-from kingslayer.harness.subjects.shared.faults import chosen, planned, worker_faults
+from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
 from kingslayer.harness.subjects.shared.served import FolderOf, nemesis_of, server_faults, serving
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
+from kingslayer.history.op import RUN
 from kingslayer.history.verdict import Summary
-from kingslayer.nemesis.roles import KILL_SERVER
+from kingslayer.nemesis import family
+from kingslayer.nemesis.roles import CANCEL, KILL_SERVER
 from kingslayer.nemesis.workers import WorkerGroup
 from kingslayer.options.config import RunConfig, RunRecord
 
@@ -121,11 +127,16 @@ class Library(Subject):
                 stack.push_async_callback(workers.nodes[name].close)
             methods = self._accept(await unless(run.stop, self._await_methods(workers.nodes[names[0]], board)))
             self._plan(workers, methods)
+            workers.loss_of = (
+                board.loss_of if self.checked is not ELECTOR else lambda slot: lambda: board.holder != slot
+            )
+            run.recorder.methods = {"lead": self.checked.required[0]}
             await unless(run.stop, _prepare(workers))
             faults, timeout_s = nemesis_of(workers, server), self.promises.tested_timeout_s
             keeps = cycle(run.random.sample([False, True], 2))
+            traffic, watched = traffic_of(self.schedule, server.relays if server else {}), self._watched(methods)
             self._shared = Shared(
-                workers, server, board, faults, self.schedule, run.recorder, methods, timeout_s, keeps
+                workers, server, board, faults, self.schedule, run.recorder, methods, timeout_s, keeps, traffic, watched
             )
             yield Started(
                 dict.fromkeys(names, "a worker"),
@@ -189,14 +200,33 @@ class Library(Subject):
         known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
         interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
-        call_s = max(promises.patience, interval_s if "pause-worker" in families else 0)  # a call outlasts its pause
+        workers.loss_s = promises.patience if promises.tested_timeout_s else 0.0
+        workers.overlap_s = 0.0 if promises.deadline is None else promises.deadline + OVERLAP_S
+        call_s = max(  # a call outlasts its pause, and another worker's long hold
+            promises.patience + promises.renews * LONG_TIMEOUTS * (promises.timeout or 0),
+            interval_s + workers.loss_s if "pause-worker" in families else 0,
+        )
         self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=call_s)
         self.config, self.schedule = planned(
-            self.config, [*workers.nodes], promises.loss_s, may_go_on=self.may_go_on, has_points=has_calls
+            self.config,
+            [*workers.nodes],
+            promises.loss_s,
+            may_go_on=self.may_go_on,
+            has_points=has_calls,
+            has_sites=has_calls,
         )
         self.promises = replace(promises, time_limit=self.config.time_limit_s)
         workers.pause_s = min(promises.loss_s, interval_s)
         workers.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
+
+    def _cancels(self) -> set[bool]:
+        """Return for the families that come inside calls whether they cancel them."""
+        kinds = {step.kind for step in self.schedule.steps} if self.checked is not ELECTOR else set()
+        return {kind == CANCEL for kind in kinds if family(kind).role is Role.WORKER}
+
+    def _watched(self, methods: Mapping[str, bool]) -> list[str]:
+        """Return the methods in whose calls faults can come."""
+        return [name for name, is_async in methods.items() if any(is_async or not each for each in self._cancels())]
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Return the job that notices a crash of the server."""
@@ -219,11 +249,16 @@ class Library(Subject):
             absent=newcomers(slots),
             kills_s=[step.start_s for step in self.schedule.steps if step.kind == KILL_SERVER],
             is_paused=lambda: any(slot.is_paused for slot in shared.workers.nodes.values()),
+            is_cut_off=lambda: any(call.value["kind"] != CANCEL for call in shared.faults.active()),
+            awaits_rare_site=lambda: stop if (stop := shared.workers.breakpoint) and stop.is_rare else None,
         )
         return ScriptPerWorker(slots, partial(work.start, self.checked.steps))
 
     async def finish(self, run: Run, drive: Drive) -> None:
-        """Close the objects that were put aside."""
+        """Close the objects that were put aside, and record which places the faults have hit."""
+        self.schedule = self._shared.faults.followed(self.schedule)
+        if sites := self._shared.workers.sites.never_hit(self._cancels()):
+            run.recorder.record(RUN, "info", NEVER_HIT, None, None, sites)
         for client in self._shared.kept.values():
             with suppress(TookTooLong):
                 await limited(END_S, client.close)
@@ -236,6 +271,8 @@ class Library(Subject):
         """Add a remark if threads may have caused an anomaly. Drop those about too little evidence: it is enough."""
         if not summary.anomalies:
             return summary
+        unreached = reach(self.promises).check(history).reasons
+        summary = replace(summary, reasons=tuple(each for each in summary.reasons if each not in unreached))
         if self._shared.board.has_record_lock:
             summary = replace(summary, reasons=(*summary.reasons, RECORD_LOCK))
         return summary.with_problems(each for each in summary.problems if each.cause is not Cause.TOO_FEW_OPERATIONS)

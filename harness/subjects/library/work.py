@@ -6,17 +6,20 @@ winner gives back at once and asks again, so that rare races get their chance. S
 
 from __future__ import annotations
 
-import itertools
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Generator as Steps
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
 from kingslayer.checkers.locks.holders import HOLDS_MIN
+from kingslayer.checkers.locks.renewals import CALM_TIMEOUTS, LAPSES_MIN, LONG_TIMEOUTS
+from kingslayer.checkers.locks.workers import AGAIN
 from kingslayer.generator.script import Script
+from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
-from kingslayer.history.op import Call
+from kingslayer.history.op import Call, EventType
 
 ROUND_S: Final = 0.04
 """The time between two of these instants."""
@@ -28,6 +31,20 @@ RUSH_ROUND_S: Final = 0.01
 
 KILL_HOLD_S: Final = 2.0
 """How long a worker waits at most, with what it has, for a killed server to come back and give it to another one."""
+
+BACKLOG: Final = 4
+"""So many tasks for each worker wait when the server is killed: more than the claims that the kill leaves in doubt."""
+BACKLOG_S: Final = 0.5
+"""How long before the kill the workers begin to submit them."""
+
+DELIVERIES_MAX: Final = 16
+"""How often a task is claimed at most, to show that the queue does not drop tasks whose workers die."""
+
+SETTLE_S: Final = 1.0
+"""After this time without a fault, a worker that waits for something that is free has got it."""
+
+STALLS_S_MAX: Final = 3.0
+"""Workers wait this much longer at most because of gaps, which calls that hang cause too."""
 
 LULL: Final = 0.6
 """In this share of a long hold, nobody asks. A request that is refused may keep a lock fresh, and so hide its end."""
@@ -54,50 +71,6 @@ FIRST_BEHAVIOURS: Final = (
 """Those of the first holders, so that a short run has each. "await newcomer" holds on until a late worker has asked."""
 
 
-class Board:
-    """What the workers know of each other and of the tasks.
-
-    Args:
-        run: a part of all names, so that they differ from those that earlier runs left in a database.
-
-    Attributes:
-        claims: how often each task was claimed.
-        waiting: the tasks that must still be handed out.
-        held: by slot, the task that was claimed last.
-        holder: the slot that got something last.
-        is_free: whether that slot has given it back.
-        has_refused: whether the lock has ever been refused. If not, the library lets its callers wait.
-        present: the slots whose first object has been made.
-        has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
-    """
-
-    def __init__(self, run: str) -> None:
-        self._run, self._numbers = run, itertools.count()
-        self.claims: dict[str, int] = {}
-        self.waiting: set[str] = set()
-        self.held: dict[str, str] = {}
-        self.holder: str | None = None
-        self.is_free, self.has_refused = True, False
-        self.present: set[str] = set()
-        self.has_record_lock: bool | None = None
-
-    def new_name(self, prefix: str) -> str:
-        """Return a name for a worker or a task."""
-        return f"{prefix}-{self._run}-{next(self._numbers)}"
-
-    def may_get(self, slot: str, method: str) -> bool:
-        """Return whether a request that begins now is likely to succeed."""
-        if method == "claim":
-            return any(not self.claims[task] for task in self.waiting)
-        return self.is_free or (slot == self.holder if method == "leader" else not self.has_refused)
-
-    def claimed(self, slot: str, task: str) -> None:
-        """Note a claim."""
-        self.claims[task] += 1
-        self.waiting.discard(task)
-        self.held[slot], self.holder = task, slot
-
-
 def newcomers(slots: Sequence[str]) -> list[str]:
     """Return the slots that start late."""
     return [*slots[-max(1, 3 * len(slots) // 8) :]]
@@ -118,6 +91,8 @@ class Work:
         absent: the newcomers that have not started yet.
         kills_s: when the server will be killed.
         is_paused: returns whether a worker is paused.
+        is_cut_off: returns whether a fault is active that may keep a request from the server.
+        awaits_rare_site: returns the breakpoint of a fault that waits for code that runs rarely; else None.
     """
 
     board: Board
@@ -128,18 +103,30 @@ class Work:
     absent: list[str]
     kills_s: Sequence[float] = ()
     is_paused: Callable[[], bool] = lambda: False
+    is_cut_off: Callable[[], bool] = lambda: False
+    awaits_rare_site: Callable[[], object] = lambda: None
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
     _faulty_s: float = -math.inf
     _lull_s: float = 0.0
+    _asked_s: float = 0.0
+    _stalled_s: float = 0.0
+    _outlasted_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
     _resigns: bool = False
+    _provoked: object = None
+    _overdue: int = 0
+    _slow_s: float = math.inf
+    _lapses: list[bool] = field(default_factory=list)
+    _is_renewing: bool = False
+    _probe: str = ""
     _believed_s: dict[str, float] = field(default_factory=dict)
     _behaviours: Iterator[str] = field(default_factory=lambda: iter(FIRST_BEHAVIOURS))
 
     def start(self, steps: Callable[[Work, str, Random], Script], slot: str, random: Random) -> Script:
         """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
+        self.board.held.pop(slot, None)
         if self.now_s() < self._calm_s + self.promises.patience + 1:
             self._progress_s = self.now_s()
         return steps(self, slot, random)
@@ -148,16 +135,26 @@ class Work:
         """Submit tasks, claim them, and report on them."""
         board, has_won = self.board, False
         yield from self._arrive(slot)
-        while (submits := self._running() or len(board.claims) < GRANTS_MIN) or board.waiting:
+        while (submits := self._running() or len(board.claims) < GRANTS_MIN or self._renews()) or self._is_left():
             if not (self._running() or self._patient()):
                 return
-            if submits and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
-                yield from self._submit()
+            if self._is_kill_near() and len(board.waiting) < BACKLOG * len(board.present):
+                if (yield from self._submit(board.new_name("t"))):
+                    continue
+            elif not (self._probe or submits) and self._needs_probe():
+                self._probe = board.new_name("t")
+                yield from self._submit(self._probe)
+            elif submits and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
+                yield from self._submit(board.new_name("t"))
             yield self._next_round_s(has_won)
             if has_won := (yield Call("claim")) == "ok":
                 task = board.held[slot]
                 fails = "fail" in self.methods and random.random() < 0.2
-                yield from self._hold(Call("fail" if fails else "complete", task), random)
+                if task == self._probe and self._needs_delivery():
+                    self._progress_s = self.now_s()
+                    yield self._dying(task)
+                    continue
+                yield from self._hold(slot, Call("fail" if fails else "complete", task), random)
                 if board.claims[task] <= 2:  # a queue that hands out one task for ever must not prolong the run
                     self._progress_s = self.now_s()
 
@@ -165,15 +162,15 @@ class Work:
         """Acquire the lock and release it."""
         has_won = False
         yield from self._arrive(slot)
+        if slot in self.board.unreleased:
+            yield from self._release_again(slot)
         while self._needs_grant():
             yield self._next_round_s(has_won)
             if has_won := (yield Call("acquire")) == "ok":
                 is_last = self._granted(slot)
-                yield from self._hold(Call("release"), random)
+                yield from self._hold(slot, Call("release"), random)
                 if is_last:
                     return
-            else:
-                self.board.has_refused = True
 
     def leader(self, slot: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""
@@ -185,12 +182,12 @@ class Work:
             if not (has_won := (yield Call("lead")) == "ok"):
                 continue
             if self._granted(slot):
-                yield from self._hold(ending, random)
+                yield from self._hold(slot, ending, random)
                 return
             if timeout_s and self.now_s() < timeout_s:
                 yield 0.6 * timeout_s  # the first leader renews once, and then depends on that renewal
             elif random.random() < 0.4:
-                yield from self._hold(ending, random)
+                yield from self._hold(slot, ending, random)
 
     def elector(self, slot: str, random: Random) -> Script:
         """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn."""
@@ -252,26 +249,118 @@ class Work:
     def _granted(self, slot: str, least: int = GRANTS_MIN) -> bool:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
-        is_last = not self._running() and self._grants >= least
+        is_last = not self._running() and self._grants >= least and not self._renews()
         self._is_handed_over |= is_last and self.board.holder not in (None, slot)
-        self.board.holder, self.board.is_free, self._progress_s = slot, False, self.now_s()
+        self.board.granted(slot)
+        self._progress_s = self.now_s()
         return is_last
 
-    def _submit(self) -> Script:
-        task = self.board.new_name("t")
+    def _submit(self, task: str) -> Steps[Call, EventType | None, bool]:
+        """Submit a task, and return whether that has succeeded."""
         self.board.claims[task] = 0
-        if (yield Call("submit", task)) == "ok" and not self.board.claims[task]:
+        if (is_done := (yield Call("submit", task)) == "ok") and not self.board.claims[task]:
             self.board.waiting.add(task)
+        return is_done
 
-    def _hold(self, ending: Call, random: Random) -> Script:
+    def _is_left(self) -> bool:
+        """Return whether a task must still be handed out, or a long hold needs workers that ask for its task."""
+        return bool(self.board.waiting) or self._is_renewing
+
+    def _is_kill_near(self) -> bool:
+        """Return whether the next fault is a kill of the server, and is about to come."""
+        next_s = self.next_fault_s()
+        return next_s in self.kills_s and next_s < self.now_s() + BACKLOG_S and not self.is_cut_off()
+
+    def _needs_probe(self) -> bool:
+        """Return whether tasks are overdue, and the queue may have dropped them because their workers died too often.
+
+        One more task can rule that out: its workers die even more often, and it still comes back.
+        """
+        timeout_s, board = self.promises.tested_timeout_s, self.board
+        if not timeout_s or self.now_s() < max(self._calm_s, self._progress_s) + timeout_s + SETTLE_S:
+            return False
+        return len(board.waiting) <= board.doubts < len(board.waiting) * (DELIVERIES_MAX - 1)
+
+    def _needs_delivery(self) -> bool:
+        """Return whether the probe must come back once more, so that claims in doubt cannot explain what is missing."""
+        deliveries, missing = self.board.claims[self._probe], len(self.board.waiting)
+        return missing > 0 and missing * (deliveries - 1) <= self.board.doubts and deliveries < DELIVERIES_MAX
+
+    def _release_again(self, slot: str) -> Script:
+        """Try a release of unknown outcome again, when no fault is in its way.
+
+        A library that does not check the owner may free another worker's lock, or count one release too many. So it is
+        asked only if the lock is evidently still taken.
+        """
+        board, until_s = self.board, self.now_s() + self.promises.wait_s
+        board.unreleased.remove(slot)
+        while self.is_cut_off() and self.now_s() < until_s:
+            yield ROUND_S
+        yield 2 * ROUND_S
+        refusals, until_s = board.refusals, self.now_s() + SETTLE_S
+        while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < until_s:
+            yield ROUND_S
+        is_taken = board.holder == slot and (board.refusals > refusals or not (refusals or self.is_cut_off()))
+        if self.promises.checks_owner or is_taken:
+            yield Call("release", None, AGAIN)
+
+    def _renews(self) -> bool:
+        """Return whether long holds must still show that leases are renewed, or that they are not."""
+        return self.promises.renews and max(map(self._lapses.count, (True, False))) < LAPSES_MIN
+
+    def _hold_long(self, slot: str) -> Script:
+        """Keep something for many timeouts, or until another worker gets it."""
+        is_lost, self._is_renewing = self.board.loss_of(slot), True
+        until_s = self.now_s() + LONG_TIMEOUTS * (self.promises.timeout or 0)
+        while not is_lost() and self.now_s() <= until_s:
+            self._progress_s = self.now_s()
+            yield ROUND_S
+        yield ROUND_S
+        self._lapses.append(is_lost())
+        self._is_renewing = False
+
+    def _hold_too_long(self, slot: str, timeout_s: float, random: Random) -> Script:
+        """Keep something until the next holder is at work. A lease may last longer than its timeout."""
+        is_lost, until_s = self.board.loss_of(slot), self.now_s() + timeout_s
+        until_s += min(self._slow_s, timeout_s + SETTLE_S, self.promises.patience / 3)
+        self._overdue += 1
+        yield timeout_s
+        while not is_lost() and self.now_s() < until_s:
+            yield ROUND_S / 2
+        self._slow_s = self._slow_s if is_lost() else 0.0
+        yield random.uniform(0, ROUND_S)
+        self._overdue -= 1
+
+    def _dying(self, task: str | None) -> Call:
+        """Return the end of a holder that gives nothing back."""
+        if task is not None and self.board.claims[task] == 1:
+            self.board.waiting.add(task)
+        return Call("die", task)
+
+    def _hold(self, slot: str, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
+        timeout_s, stop = self.promises.tested_timeout_s, self.awaits_rare_site()
+        is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
+        if timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
+            self._provoked = stop
+            yield self._dying(ending.key)
+        elif self._renews() and not (self._is_renewing or self._running()) and is_calm:
+            yield from self._hold_long(slot)
+            yield ending
+            yield ROUND_S
+        else:
+            yield from self._behave(slot, ending, random)
+        self.board.held.pop(slot, None)
+
+    def _behave(self, slot: str, ending: Call, random: Random) -> Script:
+        """Hold something as the next fault needs it, or else in one of the usual ways."""
         if (length_s := self._before_kill_s()) is not None:
             yield length_s
             yield ending
             yield ROUND_S
             return
-        if ending.key is None and self.promises.tested_timeout_s and self.is_paused():
-            yield from self._outlast(self.is_paused)  # what the paused worker does next must meet a holder
+        if ending.key is None and self.promises.tested_timeout_s and self._is_awaited():
+            yield from self._outlast(self._is_awaited)
             yield ending
             yield ROUND_S
             return
@@ -293,12 +382,10 @@ class Work:
                 self._begin_lull(ending, LULL * length_s)
                 yield length_s
             case "dies" if timeout_s:
-                ending = Call("die", ending.key)
-                if self.board.claims.get(ending.key) == 1:
-                    self.board.waiting.add(ending.key)
-            case "slow" if timeout_s and self.promises.checks_owner:
+                ending = self._dying(ending.key)
+            case "slow" if timeout_s and self.promises.checks_owner and not self.promises.renews:
                 ending = Call("fail", ending.key) if "fail" in self.methods else ending
-                yield timeout_s + random.uniform(0, 3 * ROUND_S)  # until the next holder is at work
+                yield from self._hold_too_long(slot, timeout_s, random)
             case "slow" if timeout_s:
                 yield 0.8 * timeout_s
             case _:
@@ -306,13 +393,17 @@ class Work:
         yield ending
         yield ROUND_S  # or the fastest worker would win every round
 
+    def _is_awaited(self) -> bool:
+        """Return whether a worker is paused or too slow. What it does next must meet a holder."""
+        return self._overdue > 0 or self.is_paused()
+
     def _before_kill_s(self) -> float | None:
         """Return the length of a hold that begins just before a kill of the server: the last one outlasts that."""
         now_s, longest_s = self.now_s(), min(self.promises.longest_hold_s, KILL_HOLD_S)
-        left_s = min((at_s - now_s for at_s in self.kills_s if at_s >= now_s), default=math.inf)
+        left_s = min((at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._outlasted_s)), default=math.inf)
         if left_s >= longest_s / 4:
             return ROUND_S if left_s < 1.5 * longest_s else None
-        self.kills_s = [at_s for at_s in self.kills_s if at_s > now_s + 2 * longest_s]  # others need a turn, too
+        self._outlasted_s = now_s + 2 * longest_s  # others need a turn, too
         return longest_s
 
     def _begin_lull(self, ending: Call, length_s: float) -> None:
@@ -345,9 +436,13 @@ class Work:
         return self._running() or (not self._is_handed_over and self._patient())
 
     def _patient(self) -> bool:
-        """Return whether to go on waiting. This is longer than the checker needs, which does not count stalls."""
+        """Return whether to go on waiting. Like the checker, this counts a gap for a tenth of the wait at most."""
+        now_s, wait_s = self.now_s(), self.promises.wait_s
         since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
-        return self.now_s() < since_s + 1.2 * self.promises.wait_s + 1
+        gap_s = now_s - max(since_s, self._asked_s)
+        self._stalled_s = (self._stalled_s if self._asked_s > since_s else 0.0) + max(0.0, gap_s - wait_s / 10)
+        self._asked_s = now_s
+        return now_s < since_s + 1.2 * wait_s + 1 + min(self._stalled_s, STALLS_S_MAX)
 
     def _next_round_s(self, has_won: bool) -> float:
         if not self._is_rush():

@@ -58,7 +58,7 @@ class Caller:
         if trap is not None:
             loop, reached = asyncio.get_running_loop(), partial(contained, trap.reached)
             stop = lambda place: asyncio.run_coroutine_threadsafe(reached(place), loop).result()  # noqa: E731
-            function = partial(call_plain, function, trap.request, stop)
+            function = partial(call_plain, function, trap, stop)
         self._last = future = Future[Any]()
         future.set_running_or_notify_cancel()
         self._calls.put((function, future))

@@ -14,11 +14,13 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
+from kingslayer.checkers.locks.reach import unhit
 from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
-from kingslayer.harness.run.observer import Quiet, Result
+from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run, Subject, write_report
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.signals.watchdog import BLOCKED_S
+from kingslayer.harness.subjects.shared.progress import ProgressLines
 from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import OPTIONS, RunConfig
@@ -106,7 +108,9 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
     """
     __tracebackhide__ = True
     try:
-        return _required_valid(Run(*prepare(), Quiet(), has_report=False).complete(BLOCKED_S), depth + 3)
+        subject, store = prepare()
+        run = Run(subject, store, ProgressLines(subject.name()), has_report=False)
+        return _required_valid(run.complete(BLOCKED_S), depth + 3)
     except Interrupted:
         raise KeyboardInterrupt from None
     except HarnessError as error:
@@ -119,7 +123,7 @@ def _required_valid(result: Result, stacklevel: int) -> Summary:
     summary, history = result.summary, result.history
     if summary.interrupted:
         raise KeyboardInterrupt
-    usual = [*stall_remarks(history), *(exception_remarks(history) if history.faults else ())]
+    usual = [*stall_remarks(history), *unhit(history), *(exception_remarks(history) if history.faults else ())]
     kinds = {fault.kind for fault in history.faults}
     usual += missed_remarks(history) if kinds >= {missed.kind for missed in history.missed} else ()
     doubts = [reason for reason in summary.reasons if reason not in usual]

@@ -12,12 +12,15 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Role
+from kingslayer.clusters.relay.links import RelayLink
+from kingslayer.harness.subjects.shared.traffic import Traffic
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.roles import CANCEL, KILL_SERVER, STOP_WORKER
 from kingslayer.nemesis.schedule import run_plan
 from kingslayer.nemesis.schedule.language import ALL
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, Aim, Style, plan_run
 from kingslayer.nemesis.targets import LEADER
+from kingslayer.nemesis.workers import RAREST
 from kingslayer.options.config import RunConfig, Schedule, Step
 
 _OF_WORKERS: Final = ("pause-worker", "kill-worker", CANCEL)
@@ -87,7 +90,13 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
 
 
 def planned(
-    config: RunConfig, nodes: Sequence[str], lasts_s: float, *, may_go_on: bool = False, has_points: bool = True
+    config: RunConfig,
+    nodes: Sequence[str],
+    lasts_s: float,
+    *,
+    may_go_on: bool = False,
+    has_points: bool = True,
+    has_sites: bool = False,
 ) -> tuple[RunConfig, Schedule]:
     """Return the configuration of a run with its final time limit, and its faults.
 
@@ -97,19 +106,25 @@ def planned(
         lasts_s: each fault lasts at least this long if there is room, so that what its worker has can expire.
         may_go_on: whether the time limit grows until each family has come.
         has_points: whether a family of workers must then come once for each of FIRST_POINTS.
+        has_sites: whether such faults choose a place in the library's code first.
 
     Raises:
         UsageError: the time limit or the interval is too short, or the file of the schedule is wrong.
     """
     at_points = {name for name in config.nemesis if has_points and family(name).role is Role.WORKER}
     turns = {name: len(FIRST_POINTS) if name in at_points else 1 for name in config.nemesis if may_go_on}
-    style = Style(nodes, config.nemesis, lasts_s=lasts_s, turns=turns, aim=partial(_aim, nodes))
+    style = Style(nodes, config.nemesis, lasts_s=lasts_s, turns=turns, aim=partial(_aim, nodes, has_sites))
     schedule = plan_run(config, style=style)
     late = [math.ceil(step.stop_s) for step in schedule.steps if step.start_s >= config.time_limit_s]
     return (replace(config, time_limit_s=float(max(late))) if late and not config.schedule else config), schedule
 
 
-def _aim(nodes: Sequence[str], random: Random) -> Aim:
+def traffic_of(schedule: Schedule, relays: Mapping[str, RelayLink]) -> Traffic:
+    """Return what watches the links, if a fault of the run depends on them."""
+    return Traffic(relays if any(family(step.kind).needs_relays for step in schedule.steps) else {})
+
+
+def _aim(nodes: Sequence[str], has_sites: bool, random: Random) -> Aim:
     """The first fault of a family, and half of the others, hit the holder."""
     points_of = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
 
@@ -123,6 +138,6 @@ def _aim(nodes: Sequence[str], random: Random) -> Aim:
             params = params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(nodes)}
         elif step.kind in OF_MESSAGES:
             params = params | {"target": "all", "nodes": [*nodes], "otherwise": ""}
-        return replace(step, params=params)
+        return replace(step, params=params | ({"site": RAREST} if has_sites and params.get("request") else {}))
 
     return aim

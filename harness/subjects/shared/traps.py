@@ -1,4 +1,8 @@
-"""Stops a user's call between two of its requests, so that a fault can hit it there."""
+"""Stops a user's call between two of its requests, so that a fault can hit it there.
+
+The place between two requests is the line at which the stack of the second one leaves the stack of the first. That is
+the function which sends both, in the user's code or deep in a library.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,15 @@ import io
 import socket
 import sys
 import types
-from collections.abc import Awaitable, Callable, Generator, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite
 from kingslayer.checkers.locks.workers import CANCELLED
+from kingslayer.nemesis.sites import AWAIT, Aim
 
 _CHANGES: Final = frozenset(
     {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "open", "flock", "lockf", "fcntl", "utime"}
@@ -32,33 +38,84 @@ class Trap(NamedTuple):
     """A point in one call.
 
     Attributes:
-        request: the call stops before its request of this number. In an async call, each wait ends a request.
+        aim: where the call stops, once at most.
         reached: gets the place, such as "lock.py:120", and returns whether to cancel the call.
+        passed: gets each place that the call passes.
+        block: does the work of `reached` without the event loop, so that an async call can stop before a request.
+            Only a worker's own process may be blocked.
     """
 
-    request: int
+    aim: Aim
     reached: Callable[[str], Awaitable[bool]]
+    passed: set[str]
+    block: Callable[[str], object] | None = None
 
 
-def call_plain(function: Callable[[], Any], request: int, stop: Callable[[str], object]) -> Any:
-    """Return the result of a plain function, and call `stop` with the place before its request of this number."""
-    left = request
+class _Frame(NamedTuple):
+    code: CodeType
+    line: int
 
+    def __str__(self) -> str:
+        return f"{Path(self.code.co_filename).name}:{self.line}"
+
+
+class _Steps:
+    """Follows the requests of one call, or its waits, and says where it stops.
+
+    Args:
+        trap: of the call.
+        number: of the step at which it stops; 0 for none.
+        prefix: of the places.
+    """
+
+    def __init__(self, trap: Trap, number: int, prefix: str = "") -> None:
+        self._trap, self._left, self._prefix = trap, number, prefix
+        self._last: Sequence[_Frame] | None = None
+        self._has_stopped = False
+
+    def stop_at(self, stack: Sequence[_Frame]) -> str:
+        """Take the next step. Return its place if the call stops there, and else ""."""
+        place, self._last, self._left = self._place(stack), stack, self._left - 1
+        if place:
+            self._trap.passed.add(place)
+        if self._has_stopped or not (self._left == 0 or (place and self._trap.aim.includes(place))):
+            return ""
+        self._has_stopped = True
+        return (_line(stack) or ("a wait" if self._prefix else "a request")) if self._left == 0 else place
+
+    def _place(self, stack: Sequence[_Frame]) -> str:
+        """Return "" for the first request, before which nothing has happened, and for the parts of one statement."""
+        if not stack or (self._last is None and not self._prefix):
+            return ""
+        if self._last is None or stack == self._last:
+            return self._prefix + _line(stack)
+        for frame, earlier in zip(stack, self._last, strict=False):
+            if frame != earlier:
+                is_one_statement = frame.code.co_name in _QUERIES and not self._prefix
+                return "" if is_one_statement else f"{self._prefix}{frame}"
+        return ""
+
+
+def call_plain(function: Callable[[], Any], trap: Trap, stop: Callable[[str], object]) -> Any:
+    """Return the result of a plain function, and call `stop` with the place at which the trap stops it."""
+    with _watching(_Steps(trap, trap.aim.request), stop):
+        return function()
+
+
+@contextmanager
+def _watching(requests: _Steps, stop: Callable[[str], object]) -> Iterator[None]:
     def watch(frame: FrameType, event: str, called: Any) -> None:
-        nonlocal left
         if event == "c_call":
-            left -= _is_request(called.__name__, called.__self__)
-        elif event == "call":
-            left -= frame.f_code.co_name in _QUERIES
-        if not left:
-            sys.setprofile(before)
-            left = -1
-            stop(_place(frame))
+            is_request = _is_request(called.__name__, called.__self__)
+        else:
+            is_request = event == "call" and frame.f_code.co_name in _QUERIES
+        if is_request and (place := requests.stop_at(_stack(frame))):
+            stop(place)
 
     before = sys.getprofile()
     sys.setprofile(watch)
     try:
-        return function()
+        yield
     finally:
         sys.setprofile(before)
 
@@ -82,29 +139,30 @@ async def call_async(call: Awaitable[Any], trap: Trap) -> Any:
             task.cancel()
 
     async def gated() -> Any:
-        return await _gated(call, trap.request - 1, lambda: asyncio.create_task(ask(_place_of_wait(call))))
+        return await _gated(call, trap, lambda place: asyncio.create_task(ask(place)))
 
     task = asyncio.create_task(gated())
     try:
         return await task
     except asyncio.CancelledError:
         if cancelled_at and not ((caller := asyncio.current_task()) and caller.cancelling()):
-            raise Indefinite(f"{CANCELLED} {cancelled_at[0]}") from None
+            raise Indefinite(f"{CANCELLED} {cancelled_at[0].removeprefix(AWAIT)}") from None
         raise
 
 
 @types.coroutine
-def _gated(call: Awaitable[Any], waits: int, decide: Callable[[], asyncio.Task[None]]) -> Generator[Any, None, Any]:
-    """Await a call. At its wait of this number, start a decision, and let the call go on only after it."""
-    steps = call.__await__()
+def _gated(call: Awaitable[Any], trap: Trap, decide: Callable[[str], asyncio.Task[None]]) -> Generator[Any, None, Any]:
+    """Await a call. At the wait at which it stops, start a decision, and let the call go on only after it."""
+    steps, requests, waits = call.__await__(), _Steps(trap, 0), _Steps(trap, trap.aim.request - 1, AWAIT)
     error: BaseException | None = None
     while True:
         try:
-            awaited = steps.send(None) if error is None else steps.throw(error)
+            with _watching(requests, trap.block) if trap.block else nullcontext():
+                awaited = steps.send(None) if error is None else steps.throw(error)
         except StopIteration as end:
             return end.value
-        waits, error = waits - 1, None
-        decision = decide() if waits == 0 else None
+        place, error = waits.stop_at(_stack_of_wait(call)), None
+        decision = decide(place) if place else None
         try:
             yield awaited
         except BaseException as raised:
@@ -116,33 +174,36 @@ def _gated(call: Awaitable[Any], waits: int, decide: Callable[[], asyncio.Task[N
                 error = cancellation
 
 
-def _place(frame: FrameType | None) -> str:
-    """Return the place of a call that `call_plain` runs."""
+def _stack(frame: FrameType | None) -> list[_Frame]:
+    """Return the frames of a call that runs, from the user's method on, without those of the standard library."""
     frames: list[FrameType] = []
-    while frame is not None and frame.f_code is not call_plain.__code__:
-        frames.insert(0, frame)
+    while frame is not None and frame.f_globals is not globals():
+        frames.append(frame)
         frame = frame.f_back
-    return _line(frames) or "a request"
+    return _without_standard(frames[::-1])
 
 
-def _place_of_wait(call: object) -> str:
-    """Return the place of a call that waits."""
+def _stack_of_wait(call: object) -> list[_Frame]:
+    """Return the same frames of a call that waits."""
     frames = []
     while isinstance(call, types.CoroutineType) and call.cr_frame is not None:
         frames.append(call.cr_frame)
         call = call.cr_await
-    return _line(frames) or "a wait"
+    return _without_standard(frames)
 
 
-def _line(frames: Sequence[FrameType]) -> str:
+def _without_standard(frames: Sequence[FrameType]) -> list[_Frame]:
+    return [
+        _Frame(each.f_code, each.f_lineno)
+        for each in frames
+        if each.f_globals.get("__name__", "").partition(".")[0] not in sys.stdlib_module_names
+    ]
+
+
+def _line(stack: Sequence[_Frame]) -> str:
     """Return the last line of the user's in a stack. Without one, return the first line of an installed library.
 
     A library's innermost line is the same for all its requests, so it tells a reader nothing.
     """
-    frames = [each for each in frames if not _is_standard(each)]
-    own = [each for each in frames if _INSTALLED.isdisjoint(Path(each.f_code.co_filename).parts)]
-    return "".join(f"{Path(each.f_code.co_filename).name}:{each.f_lineno}" for each in own[-1:] or frames[:1])
-
-
-def _is_standard(frame: FrameType) -> bool:
-    return frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
+    own = [each for each in stack if _INSTALLED.isdisjoint(Path(each.code.co_filename).parts)]
+    return "".join(map(str, own[-1:] or stack[:1]))

@@ -112,6 +112,64 @@ class Queue:
         self.db.close()
 
 
+class Beating(Lease):
+    """A heartbeat renews the lease. With the bug "stale", it goes on after a refused release, and renews any lease."""
+
+    def __init__(self, *args):
+        super().__init__(*args)
+        self.holds, self.closed, self.beats = 0, threading.Event(), database(args[0], "lease (id)")
+        threading.Thread(target=self.beat, daemon=True).start()
+
+    def beat(self):
+        renew = f"UPDATE lease SET until = {NOW} + ? WHERE until > {NOW} AND (owner = ? OR ?)"
+        while not self.closed.wait(self.timeout_s / 4):
+            if self.holds:
+                self.beats.execute(renew, [self.timeout_s, self.worker, self.bug == "stale"])
+        self.beats.close()
+
+    def acquire(self):
+        self.holds += (is_taken := super().acquire())
+        return is_taken
+
+    def release(self):
+        is_freed = super().release()
+        self.holds -= is_freed or self.bug != "stale"
+        return is_freed
+
+    def close(self):
+        self.closed.set()
+        super().close()
+
+
+class Sweeping:
+    """A claim first puts back the tasks that have expired. With the bug "two steps", it deletes and inserts them."""
+
+    def __init__(self, folder, timeout_s, bug, worker):
+        self.db, self.timeout_s, self.bug = database(folder, "tasks (id, until)"), timeout_s + 0.01, bug
+
+    def submit(self, task):
+        self.db.execute("INSERT INTO tasks VALUES (?, NULL)", [task])
+
+    def claim(self):
+        how = "DELETE FROM tasks" if self.bug else "UPDATE tasks SET until = NULL"
+        for (task,) in self.db.execute(f"{how} WHERE until < {NOW} RETURNING id").fetchall():
+            self.db.execute("INSERT INTO tasks SELECT ?, NULL WHERE ?", [task, bool(self.bug)])
+        free = "SELECT id FROM tasks WHERE until IS NULL LIMIT 1"
+        claim = f"UPDATE tasks SET until = {NOW} + ? WHERE id = ({free}) RETURNING id"
+        return next((task for (task,) in self.db.execute(claim, [self.timeout_s]).fetchall()), None)
+
+    def complete(self, task):
+        return self.db.execute("DELETE FROM tasks WHERE id = ?", [task]).rowcount
+
+
+class AsyncSweeping(Sweeping):
+    """The same with an async claim, which waits only before its first request."""
+
+    async def claim(self):
+        await asyncio.sleep(0)
+        return super().claim()
+
+
 GUARD = threading.Lock()
 
 

@@ -9,9 +9,10 @@ from types import ModuleType
 
 import pytest
 
+from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.processes import _own_modules
 from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.work import ROUND_S, Board, Work
+from kingslayer.harness.subjects.library.work import ROUND_S, Work
 from kingslayer.harness.subjects.shared.faults import FIRST_POINTS, groups, planned
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig

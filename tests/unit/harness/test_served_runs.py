@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -122,6 +123,24 @@ def test_a_client_that_goes_round_its_address_is_told():
 
     with pytest.raises(ContractError, match=r"^[^\n]*worker w\d [^\n]*address[^\n]*$"):
         Workers(Local, server=SERVER, faults="all", count=2).check_lock()
+
+
+def test_a_client_that_is_sent_elsewhere_is_told():
+    """It asks its address once, as a client of Sentinel does, and so no fault of connections can hit its lock."""
+    turn = threading.Lock()
+
+    class Redirected(Lock):
+        has_asked = False
+
+        def acquire(self):
+            self.has_asked = self.has_asked or not self.ask("release nobody")
+            return turn.acquire(blocking=False)
+
+        def release(self):
+            turn.release()
+
+    with pytest.raises(ContractError, match=r"^[^\n]*worker w\d [^\n]*another address[^\n]*$"):
+        Workers(Redirected, server=SERVER, faults="lose-answer,lose-request", count=3, seed=1).check_lock()
 
 
 def test_a_server_that_crashes_ends_the_run():

@@ -7,6 +7,7 @@ import pytest
 
 from kingslayer.api.errors import Indefinite
 from kingslayer.harness.subjects.shared.traps import Trap, call_async, call_plain
+from kingslayer.nemesis.sites import AWAIT, Aim
 
 LIBRARY = """import asyncio
 def release():
@@ -40,7 +41,7 @@ def code():
 def test_the_place_of_a_request(code, method, place):
     """It is the user's innermost line, or the line of the library's method if the user has none."""
     places = []
-    call_plain(partial(code[method]), 2, places.append)
+    call_plain(partial(code[method]), Trap(Aim(2), None, set()), places.append)
     assert places == [place]
 
 
@@ -52,4 +53,27 @@ def test_the_place_of_a_wait(code, method, place):
         return True
 
     with pytest.raises(Indefinite, match=f"{place}$"):
-        asyncio.run(call_async(code[method](), Trap(2, cancels)))
+        asyncio.run(call_async(code[method](), Trap(Aim(2), cancels, set())))
+
+
+def test_a_call_tells_the_places_between_its_requests(code):
+    """They are in the function that sends both requests, also in a library, and a trap can stop the call at each."""
+    stops = []
+    call_plain(code["give"], trap := Trap(Aim(), None, set()), stops.append)
+    assert (trap.passed, stops) == ({"locks.py:4"}, [])
+    for aim in (Aim(place="locks.py:4"), Aim(but=()), Aim(but=("locks.py:4",)), Aim(but=(), waits=True)):
+        call_plain(code["give"], Trap(aim, None, set()), stops.append)
+    assert stops == ["locks.py:4"] * 2
+
+
+def test_an_async_call_is_blocked_before_a_request(code):
+    """So a kill can come between two requests although the call does not wait there."""
+
+    async def give():
+        await code["wait"]()
+        code["release"]()
+
+    stops = []
+    asyncio.run(call_async(give(), trap := Trap(Aim(but=()), None, set(), stops.append)))
+    assert stops == ["locks.py:4"]
+    assert [place.startswith(AWAIT) for place in sorted(trap.passed)] == [False, True]

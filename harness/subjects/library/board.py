@@ -1,0 +1,67 @@
+"""What the workers of a library know of each other and of the tasks."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+
+
+class Board:
+    """The scripts and the clients of all workers share it.
+
+    Args:
+        run: a part of all names, so that they differ from those that earlier runs left in a database.
+
+    Attributes:
+        claims: how often each task was claimed.
+        waiting: the tasks that must still be handed out.
+        held: by slot, the task on which it has not reported yet.
+        holder: the slot that got something last.
+        grants, refusals: how often the lock or the leadership was granted, and how often the lock was refused. A
+            library that never refuses lets its callers wait.
+        doubts: how many claims of unknown outcome may have reached the server.
+        is_free: whether the holder has given back what it got.
+        unreleased: the slots whose last release has an unknown outcome, and can be tried again.
+        present: the slots whose first object has been made.
+        has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
+    """
+
+    def __init__(self, run: str) -> None:
+        self._run, self._numbers = run, itertools.count()
+        self.claims: dict[str, int] = {}
+        self.waiting: set[str] = set()
+        self.held: dict[str, str] = {}
+        self.holder: str | None = None
+        self.grants = self.refusals = self.doubts = 0
+        self.is_free = True
+        self.unreleased: set[str] = set()
+        self.present: set[str] = set()
+        self.has_record_lock: bool | None = None
+
+    def new_name(self, prefix: str) -> str:
+        """Return a name for a worker or a task."""
+        return f"{prefix}-{self._run}-{next(self._numbers)}"
+
+    def may_get(self, slot: str, method: str) -> bool:
+        """Return whether a request that begins now is likely to succeed."""
+        if method == "claim":
+            return any(not self.claims[task] for task in self.waiting)
+        return self.is_free or (slot == self.holder if method == "leader" else not self.refusals)
+
+    def claimed(self, slot: str, task: str) -> None:
+        """Note a claim."""
+        self.claims[task] += 1
+        self.waiting.discard(task)
+        self.held[slot], self.holder = task, slot
+
+    def granted(self, slot: str) -> None:
+        """Note a grant of the lock or the leadership."""
+        self.holder, self.is_free, self.grants = slot, False, self.grants + 1
+
+    def loss_of(self, slot: str) -> Callable[[], bool]:
+        """Return a test of whether others have got what a slot has now, or is just being given."""
+        if not self.claims:
+            grants = self.grants
+            return lambda: self.grants > grants and self.holder != slot
+        before = {task: self.claims[task] for task in ([self.held[slot]] if slot in self.held else self.waiting)}
+        return lambda: all(self.claims[task] > count for task, count in before.items())

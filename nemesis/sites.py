@@ -1,0 +1,118 @@
+"""The places in a library's code at which a fault can hit a worker, and which of them have had one.
+
+A *site* is a method and a place between two of its requests, such as "claim at queue.py:15". As for the crash points
+of servers, only the running code shows its sites, and `points.stages` chooses among them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from kingslayer.api.parts import Site
+from kingslayer.nemesis.points import RARE_VISITS_MAX, stages
+
+END: Final = "the end of the call"
+"""The place of a worker that has got something, and has not told anybody yet."""
+AWAIT: Final = "the await in "
+"""How the places begin at which an async call waits. All others are just before a request."""
+
+STEADY_SHARE: Final = 0.25
+"""A site is in steady use if it has at least this many visits for each successful call of its method."""
+
+
+class Aim(NamedTuple):
+    """Where one call stops. With the defaults it does not, and only tells which places it passes.
+
+    Attributes:
+        request: before its request of this number. In an async call, each wait ends a request.
+        place: at this place.
+        but: at any place but these, and not at its end.
+        waits: whether `but` is about the places at which it waits, and not about those before its requests.
+    """
+
+    request: int = 0
+    place: str = ""
+    but: tuple[str, ...] | None = None
+    waits: bool = False
+
+    def includes(self, place: str) -> bool:
+        """Return whether the call stops at a place."""
+        if place == END or self.but is None:
+            return place == self.place or (place == END and self.request > 0)
+        return place not in self.but and place.startswith(AWAIT) == self.waits
+
+
+def site_of(method: str, place: str) -> str:
+    """Return the name of a site."""
+    return f"{method} at {place}"
+
+
+def parts_of(site: str) -> tuple[str, str]:
+    """Return the method and the place of a site."""
+    method, _, place = site.partition(" at ")
+    return method, place
+
+
+class Choice(NamedTuple):
+    """What a fault waits for, one after the other.
+
+    Attributes:
+        rare: the rare sites that are due. The fault waits for any site but `others`.
+        others: all other sites that are known.
+        steady: the site in steady use that was hit least often; "" if there is none.
+    """
+
+    rare: tuple[str, ...]
+    others: tuple[str, ...]
+    steady: str
+
+
+class Sites:
+    """The sites of one run."""
+
+    def __init__(self) -> None:
+        self._visits, self._successes = Counter[str](), Counter[str]()
+        self._turns: dict[str, Counter[str]] = defaultdict(Counter)
+        self._hit: set[str] = set()
+
+    def passed(self, method: str, places: Iterable[str], has_succeeded: bool) -> None:
+        """Note the places of one call."""
+        self._visits.update({site_of(method, place) for place in places})
+        self._successes[method] += has_succeeded
+
+    def had_turn(self, action: str, site: str, is_hit: bool) -> None:
+        """Note that a fault has waited for a site. A miss counts too, because some code runs only once."""
+        self._turns[action][site] += 1
+        self._hit |= {site} if is_hit else set()
+
+    def is_steady(self, site: str) -> bool:
+        """Return whether calls pass a site all the time."""
+        visits = self._visits[site]
+        return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[parts_of(site)[0]])
+
+    def choose(self, action: str, cancels: bool, salt: str) -> Choice:
+        """Return the sites for the next fault of a family."""
+        turns = self._turns[action]
+        known = {
+            name: Site(visits, visits * self.is_steady(name), turns[name], frozenset([action][: turns[name]]))
+            for name in self._usable(cancels)
+            if (visits := self._visits[name])
+        }
+        rare, *steady, _ = stages(known, action, 1, salt)
+        due = tuple(name for name in known if name not in rare.but)
+        return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")
+
+    def never_hit(self, cancels: Iterable[bool]) -> list[str]:
+        """Return the sites that such faults could have hit, and that none did, the rarest first."""
+        usable = {name for each in cancels for name in self._usable(each)}
+        return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
+
+    def _usable(self, cancels: bool) -> list[str]:
+        """A call is cancelled where it waits. Other faults come there only if its method shows no two requests."""
+        places = {name: parts_of(name) for name in self._visits}
+        if cancels:
+            return [name for name, (_, place) in places.items() if place.startswith(AWAIT)]
+        shown = {method for method, place in places.values() if place != END and not place.startswith(AWAIT)}
+        return [name for name, (method, place) in places.items() if not (place.startswith(AWAIT) and method in shown)]
