@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
+from kingslayer.checkers.locks.holders import Hold, holds_of
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.verdict import Verdict
 
 NEVER_HIT: Final = "never-hit"
@@ -21,12 +21,12 @@ NAMED_MAX: Final = 5
 class Reach:
     """What the user's promises are about has happened at least once.
 
-    Detects: nothing that is an anomaly. It remarks if nothing expired, if no pause outlasted a lease, if no worker gave
-    something back too late, and on places in the library's code that no fault has hit.
+    Detects: nothing that is an anomaly. It remarks if nothing expired, if no pause of a holder outlasted its lease, if no
+    worker gave something back too late, and on places in the library's code that no fault has hit.
 
     Cannot detect: code that never ran.
 
-    Cost: O(n log n), and one pass over the holds that were lost for each pause.
+    Cost: O(n log n), and one pass over the pauses for each hold.
 
     Why it is sound: it accuses nobody.
 
@@ -44,39 +44,43 @@ class Reach:
         return Verdict(status="valid", reasons=(*(self._missed(history) if self.expires else ()), *unhit(history)))
 
     def _missed(self, history: History) -> Iterator[str]:
-        lost = [*_lost(history)]
+        pauses = [each for each in history.faults if each.has(Effect.PAUSES)]
+        lost: list[Hold] = []
+        outlasted: list[bool] = []
+        for holds in holds_of(history, None).values():
+            granted = sorted(hold.grant.end_ns for hold in holds)
+            for hold in holds:
+                begin_ns, end_ns = hold.grant.end_ns, _end_ns(hold)
+                for pause in (each for each in pauses if _hits(each, hold)):
+                    begin_ns = min(begin_ns, pause.active_ns or begin_ns)
+                    outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
+                lost += [hold] * _others(granted, hold, begin_ns, end_ns)
         if not lost:
             yield "nothing expired: no worker got what a dead, slow or paused one had. Give a longer time_limit"
             return
-        slots = {each.invocation.node for each in history.operations([*GRANTS])}
-        pauses = [
-            each for each in history.faults if each.has(Effect.PAUSES) and slots & {*each.params.get("nodes", ())}
-        ]
-        if pauses and not any(
-            hold.grant.invocation.node in pause.params["nodes"]
-            and pause.inject_ns < at_ns < (pause.end_ns or NEVER_COMPLETES)
-            for pause in pauses
-            for hold, at_ns in lost
-        ):
+        if outlasted and not any(outlasted):
             yield "no pause outlasted a lease: no worker got what a paused one had"
-        if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold, _ in lost):
+        if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in lost):
             yield "checks_owner was not tested: no worker gave something back after another one had got it"
 
 
-def _lost(history: History) -> Iterator[tuple[Hold, int]]:
-    """Yield each hold that another worker got before it was given back, and the time of that."""
-    for holds in holds_of(history, None).values():
-        granted = sorted((hold.grant.end_ns, hold.grant.who) for hold in holds)
-        for hold in holds:
-            ending = hold.ending
-            if ending is None or ending.invocation.f == "die":
-                until_ns = NEVER_COMPLETES
-            else:  # a call that a fault holds up may find that it comes too late
-                until_ns = ending.begin_ns if ending.answer else ending.events[-1].time
-            at = bisect_left(granted, (hold.grant.begin_ns, ""))
-            later = (at_ns for at_ns, who in granted[at : at + 3] if who != hold.grant.who)
-            if (at_ns := next(later, NEVER_COMPLETES)) < until_ns:
-                yield hold, at_ns
+def _end_ns(hold: Hold) -> int:
+    """Return until when a worker took something for its own. A call that is refused may have come too late."""
+    if (ending := hold.ending) is None or ending.invocation.f == "die":
+        return NEVER_COMPLETES
+    return ending.begin_ns if ending.answer else ending.events[-1].time
+
+
+def _hits(pause: FaultWindow, hold: Hold) -> bool:
+    """Return whether a pause stopped the worker of a hold after it had asked, and before it gave anything back."""
+    at_ns, until_ns = pause.active_ns or NEVER_COMPLETES, hold.ending.begin_ns if hold.ending else hold.grant.end_ns
+    return hold.grant.invocation.node in pause.params.get("nodes", ()) and hold.grant.begin_ns < at_ns < until_ns
+
+
+def _others(granted: Sequence[int], hold: Hold, begin_ns: int, end_ns: int) -> bool:
+    """Return whether another grant of the same thing came between two times."""
+    own = begin_ns < hold.grant.end_ns < end_ns
+    return bisect_left(granted, end_ns) - bisect_right(granted, begin_ns) > own
 
 
 def unhit(history: History) -> list[str]:

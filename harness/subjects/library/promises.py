@@ -9,6 +9,9 @@ import msgspec
 TIMEOUTS_MIN: Final = 4
 """Workers let holds expire only in a run that lasts so many timeouts. A shorter one would do little but wait."""
 
+ROUNDING_S: Final = 2.0
+"""A lease in whole seconds may be a second longer than it seems, and its server may look only once a second."""
+
 OVERLAP_S: Final = 1.5
 """How much longer than their deadline two electors must be left leading, so that the checker is certain of it."""
 
@@ -42,6 +45,11 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
     def longest_hold_s(self) -> float:
         """How long a worker keeps something at most while it is sure to have it. Others may wait in a call."""
         return min(0.45 * self.time_limit, self.patience / 3, 0.8 * (self.timeout or self.time_limit))
+
+    @property
+    def overtime_s(self) -> float:
+        """How much longer than its timeout a lease is waited for, since the timeout is only its shortest length."""
+        return min(self.patience, self.tested_timeout_s + ROUNDING_S) if self.tested_timeout_s else 0.0
 
     @property
     def loss_s(self) -> float:

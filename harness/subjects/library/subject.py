@@ -200,7 +200,7 @@ class Library(Subject):
         known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
         interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
-        workers.loss_s = promises.patience if promises.tested_timeout_s else 0.0
+        workers.loss_s = promises.overtime_s
         workers.overlap_s = 0.0 if promises.deadline is None else promises.deadline + OVERLAP_S
         call_s = max(  # a call outlasts its pause, and another worker's long hold
             promises.patience + promises.renews * LONG_TIMEOUTS * (promises.timeout or 0),

@@ -322,7 +322,7 @@ class Work:
     def _hold_too_long(self, slot: str, timeout_s: float, random: Random) -> Script:
         """Keep something until the next holder is at work. A lease may last longer than its timeout."""
         is_lost, until_s = self.board.loss_of(slot), self.now_s() + timeout_s
-        until_s += min(self._slow_s, timeout_s + SETTLE_S, self.promises.patience / 3)
+        until_s += min(self._slow_s, self.promises.overtime_s, self.promises.patience / 3)
         self._overdue += 1
         yield timeout_s
         while not is_lost() and self.now_s() < until_s:

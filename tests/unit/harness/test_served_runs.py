@@ -133,7 +133,7 @@ def test_a_client_that_is_sent_elsewhere_is_told():
         has_asked = False
 
         def acquire(self):
-            self.has_asked = self.has_asked or not self.ask("release nobody")
+            self.has_asked = self.has_asked or not self.ask("release somebody")
             return turn.acquire(blocking=False)
 
         def release(self):

@@ -17,7 +17,6 @@ from tests import job_queue
 from tests.unit.harness.file_libraries import AsyncSweeping, Beating, Sweeping
 
 InVirtualTime = partial(Workers, virtual_time=True, count=3, seed=1)
-SEEDS = range(1, 6)
 WARNINGS_PASS = pytest.mark.filterwarnings("ignore:the run is valid")
 
 
@@ -94,11 +93,11 @@ def test_renewal_needs_a_timeout():
 
 def test_a_slow_holder_outlasts_a_lease_that_is_longer_than_the_timeout():
     """Only then does its release meet the next holder. If that never happens, a warning says so."""
-    workers = partial(InVirtualTime, timeout=1, checks_owner=True, time_limit=10)
-    assert workers(Leases(0, 2).connect).check_lock().verdict == "valid"
-    assert found(workers(Leases(0, 2, checks_owner=False).connect).check_lock) == {"double grant"}
+    workers = partial(InVirtualTime, timeout=0.2, checks_owner=True, time_limit=2)
+    assert workers(Leases(0, 0.5).connect).check_lock().verdict == "valid"
+    assert found(workers(Leases(0, 0.5, checks_owner=False).connect).check_lock) == {"double grant"}
     with pytest.warns(UserWarning, match="checks_owner"):
-        workers(Leases(10**6, 2).connect).check_lock()
+        workers(Leases(10**6, 0.5).connect).check_lock()
 
 
 class Tokens:
@@ -119,7 +118,7 @@ class Tokens:
         return token is not None and self.server.get("lock") is token and bool(self.server.pop("lock"))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 11))])
 def test_a_cancelled_release_is_tried_again(seed):
     """A lock whose object has dropped its token by then is stuck."""
     workers = partial(InVirtualTime, faults="cancel", time_limit=4, patience=2, seed=seed)
