@@ -161,6 +161,7 @@ class WorkerGroup(Generic[W]):
         self, point: Point, action: str, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
     ) -> dict[str, Any]:
         """Do `catch` for the site of a point. If it chooses, wait for a rare site, and then for a steady one."""
+        stages: list[tuple[Breakpoint, tuple[str, ...]]]
         if point.site != RAREST:
             stop = Breakpoint(point, cancels, point.site, is_rare=not self.sites.is_steady(point.site))
             stages = [(stop, (point.site,))] if point.site else []

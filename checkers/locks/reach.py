@@ -21,8 +21,8 @@ NAMED_MAX: Final = 5
 class Reach:
     """What the user's promises are about has happened at least once.
 
-    Detects: nothing that is an anomaly. It remarks if nothing expired, if no pause of a holder outlasted its lease, if no
-    worker gave something back too late, and on places in the library's code that no fault has hit.
+    Detects: nothing that is an anomaly. It remarks if nothing expired, if no pause of a holder outlasted its lease, if
+    no worker gave something back too late, and on places in the library's code that no fault has hit.
 
     Cannot detect: code that never ran.
 
