@@ -19,6 +19,7 @@ from kingslayer.checkers import of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
 from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
+from kingslayer.checkers.locks.renewals import Renewal
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history.history import History
@@ -40,6 +41,8 @@ def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
     for kind, workload, events in msgspec.json.Decoder(tuple[str, str, list[Op]]).decode_lines(lines):
         if workload == "jobs":
             checkers = [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()]
+        elif workload == "library":
+            checkers = [Renewal(1, checks_owner=True)]
         elif workload in WORKLOADS:
             checkers = checkers_for(Options.parse({"bin": "", "workload": workload, "availability": "total"}))
         else:
