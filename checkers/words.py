@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import signal
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -12,6 +11,7 @@ from msgspec import UNSET
 from kingslayer.checkers.models.model import Choices
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import INITIAL, Op
+from kingslayer.platforms.signals import Signals
 from kingslayer.text.long_values import Excerpts
 from kingslayer.text.time_format import Clock
 
@@ -89,7 +89,7 @@ def how_ended(code: int) -> str:
     """Write how a process ended, from its exit code or the negative number of the signal that killed it."""
     if code >= 0:
         return f"ended with code {code}"
-    known = {each.value: each.name for each in signal.Signals}
+    known = {each.value: each.name for each in Signals}
     return f"was killed by {known.get(-code, f'signal {-code}')}"
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from kingslayer.api.errors import ClusterError
+from kingslayer.platforms import files
 
 HINT = "it must be a folder of your own: remove it, or set XDG_CACHE_HOME to another folder; with sudo, use `sudo -H`"
 
@@ -23,7 +23,7 @@ def cache_folder() -> Path:
     try:
         folder = (Path(base) if base.startswith("/") else Path.home() / ".cache") / "kingslayer"
         folder.mkdir(parents=True, exist_ok=True)
-        _close_to_others(folder)
+        files.close_to_others(folder)
     except (OSError, RuntimeError) as error:  # RuntimeError: this user has no home
         raise ClusterError(f"kingslayer's cache folder cannot be used: {error}", HINT) from error
     return folder
@@ -33,19 +33,8 @@ def cache_folder() -> Path:
 def locked(path: Path) -> Iterator[None]:
     """Hold a lock on a file. Other processes wait for it; the kernel releases it when this process ends."""
     with path.open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
+        files.lock(file)
         try:
             yield
         finally:
-            fcntl.flock(file, fcntl.LOCK_UN)  # closing is not enough if a forked process has a copy
-
-
-def _close_to_others(folder: Path) -> None:
-    """Check that this user owns a folder, and take the rights of all others. No link is followed."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-    try:
-        if os.fstat(descriptor).st_uid != os.geteuid():
-            raise PermissionError(f"{folder} belongs to another user")
-        os.fchmod(descriptor, 0o700)
-    finally:
-        os.close(descriptor)
+            files.unlock(file)

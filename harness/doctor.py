@@ -11,12 +11,13 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends import engine
-from kingslayer.clusters.backends.docker import DockerBackend
-from kingslayer.clusters.backends.netns import NetnsBackend
+from kingslayer.clusters.backends.choice import find_backend
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.distributions import install_command
 from kingslayer.clusters.packages.debian import find_mirror
 from kingslayer.clusters.packages.sources import MIRROR, conda_client
+from kingslayer.platforms import IS_LINUX, IS_POSIX
+from kingslayer.platforms.needs import GET_LINUX
 from kingslayer.text.extras import install_extra
 
 EXTRAS: Final[Mapping[str, tuple[str, str]]] = {
@@ -49,8 +50,23 @@ class Ability(NamedTuple):
 def examine() -> Iterator[Ability]:
     """Yield the abilities of this machine, as they are found."""
     yield Ability("simulated runs", f"Python {platform.python_version()}; checking of histories, too")
+    yield from _on_linux() if IS_LINUX else _without_linux()
+    if IS_POSIX:
+        yield from _sources()
+    for extra, (module, purpose) in EXTRAS.items():
+        found = find_spec(module) and module
+        yield _either(purpose, found, f"{module} is not installed", install_extra(extra))
+
+
+def _without_linux() -> Iterator[Ability]:
+    yield _either("Maelstrom, team", IS_POSIX and "in local processes", "they need Linux or macOS", GET_LINUX)
+    yield Ability("real clusters", "they need Linux", GET_LINUX)
+    yield Ability("workers in processes", "they need Linux, and so do job queues; workers in threads work", GET_LINUX)
+
+
+def _on_linux() -> Iterator[Ability]:
     has_disks = False
-    for backend in (DockerBackend("0"), NetnsBackend("0")):
+    for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
         has_disks |= not lacking and "disk" not in backend.lacks
         yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
@@ -60,10 +76,6 @@ def examine() -> Iterator[Ability]:
     yield _either("faults power, disk", loops, no_loops, "sudo modprobe loop; then use Docker, or run as root")
     x86 = platform.machine() == "x86_64" and "x86_64"
     yield _either("fault clock", x86, f"it is tested on x86_64, not on {platform.machine()}", "use such a machine")
-    yield from _sources()
-    for extra, (module, purpose) in EXTRAS.items():
-        found = find_spec(module) and module
-        yield _either(purpose, found, f"{module} is not installed", install_extra(extra))
 
 
 def _sources() -> Iterator[Ability]:

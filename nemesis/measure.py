@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Set
 from typing import Any, Final
 
 from kingslayer.api.errors import ContractError, FaultError
 from kingslayer.api.nodes import ASSERTIONS, BasicNode, assertions_file, assertions_offset
 from kingslayer.api.protocols import Cluster, NodeGroup
+from kingslayer.platforms.signals import Signals
 
 LOOKS_MAX: Final = 100
 PAUSE_S: Final = 0.02
@@ -147,4 +147,4 @@ async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:
 
 async def signal_servers(nodes: Mapping[str, BasicNode], names: Collection[str], number: int) -> None:
     """Send a signal to the servers of these nodes at once."""
-    await every((nodes[name].signal(number) for name in names), signal.Signals(number).name)
+    await every((nodes[name].signal(number) for name in names), Signals(number).name)

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-import signal
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
@@ -41,6 +40,7 @@ from kingslayer.nemesis.measure import (
     wait_states,
 )
 from kingslayer.nemesis.targets import TargetParams
+from kingslayer.platforms.signals import SIGKILL
 from kingslayer.text.short_forms import plain
 
 WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
@@ -377,5 +377,5 @@ class AtPoint:
         await until(look, "the action at a failpoint did not end", LOGS, looks_max=DONE_LOOKS)
 
     async def _kill(self, names: Sequence[str]) -> None:
-        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await signal_servers(self._cluster.nodes, names, SIGKILL)
         await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.platforms.needs import require_posix
 from kingslayer.team.holds.holds import FileHolds, Hold
 from kingslayer.team.leaders.elections import Elections, skip_epochs
 from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState
@@ -101,6 +102,7 @@ class Team:
         project: str = DEFAULT_PROJECT, name: str = "", leads: Mapping[str, int] = {},
         background: Background | None = None, worktree: str = "", is_nested: bool = False,
     ) -> None:  # fmt: skip
+        require_posix("a team")
         require_names(*filter(None, [name]))
         self.me = name or f"{socket.gethostname()[:50]}-{secrets.token_hex(3)}"
         self.project = project

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
+from kingslayer.platforms.signals import STOPPING
 from tests import failed_runs
 from tests.same_host import SESSION, SameHost
 
@@ -29,9 +30,9 @@ settings.load_profile("ci")
 os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
 
 # `&` in a script and nohup ignore these signals. The commands that tests end with them would inherit that.
-for number, handler in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
+for number in STOPPING:
     if signal.getsignal(number) == signal.SIG_IGN and threading.current_thread() is threading.main_thread():
-        signal.signal(number, handler)
+        signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

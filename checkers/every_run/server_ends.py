@@ -18,8 +18,9 @@ from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import END, ENDED, FINAL, LOG, RUN, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.platforms.signals import SIGHUP, SIGKILL, SIGQUIT
 
-FROM_OUTSIDE: Final = frozenset((signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM))
+FROM_OUTSIDE: Final = frozenset((SIGHUP, signal.SIGINT, SIGQUIT, SIGKILL, signal.SIGTERM))
 """Signals that a server does not send itself. The kernel sends SIGKILL when the machine has no memory left."""
 LOOP_ENDS: Final = 3
 """A server that crashes so often in a healed cluster is in a loop."""

@@ -5,7 +5,6 @@ The method and the reasons why it is sound are in checkers/_kernels/unique_regis
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -24,6 +23,7 @@ from kingslayer.checkers.models import Model, ModelOp
 from kingslayer.checkers.models.register import FAILED_CAS, interpret_comparing_register, interpret_register
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import freeze
+from kingslayer.platforms import cpu_count
 
 ENGINE: Final = "unique values"
 _KINDS: Final = {"read": register_columns.READ, "write": WRITE, "cas": CAS}
@@ -111,7 +111,7 @@ def decide(history: History, model: Model) -> Decision:
             model.interpret(history.invocation(bad), history.completion(bad))
         raise AssertionError("the kernel rejected a value that the model can read")
     ops = RegisterOps(*arrays)
-    threads = 1 if len(ops.row) < _ALONE_BELOW else max(1, min(len(columns.keys), len(os.sched_getaffinity(0))))
+    threads = 1 if len(ops.row) < _ALONE_BELOW else max(1, min(len(columns.keys), cpu_count()))
     codes, proofs = _decide(ops, len(columns.values), threads)
     return Decision(ops, codes, proofs)
 

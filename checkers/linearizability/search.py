@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,6 +14,7 @@ from kingslayer.checkers.linearizability.operations import Operations, different
 from kingslayer.checkers.linearizability.tables import Tables
 from kingslayer.checkers.models import Model
 from kingslayer.history.history import NEVER_COMPLETES
+from kingslayer.platforms import cpu_count
 
 _ALONE_BELOW: Final = 100_000  # operations; with fewer, a second thread costs more than it saves
 _MANY: Final = 256  # operations on an object, from which on it pays to drop useless ones
@@ -40,7 +40,7 @@ def decide(model: Model, ops: Operations, budget: Budget) -> list[Outcome]:
     outcomes = engines[0].decide_easy()
     pending = [number for number, outcome in enumerate(outcomes) if outcome is None]
     if tables.closed and len(ops) >= _ALONE_BELOW:  # two threads must not extend one table, so it must be closed
-        more = min(len(pending), len(os.sched_getaffinity(0))) - 1
+        more = min(len(pending), cpu_count()) - 1
         engines += [Engine(model, ops, useful, budget, tables=tables) for _ in range(more)]
     least = _LEAST_S
     while pending and (left := budget.deadline_s - budget.clock()) >= least:

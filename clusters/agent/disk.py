@@ -10,10 +10,11 @@ import sys
 import time
 from typing import Any
 
+from kingslayer.clusters.agent.folder import flush_names
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rights import as_server, make_folder
-from kingslayer.clusters.agent.volume import Volume, flush_names
+from kingslayer.clusters.agent.volume import Volume
 
 CANARY, TEST_FILE = ".kingslayer-canary", ".kingslayer-test"
 LOOK_S = 0.05

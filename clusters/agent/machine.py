@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
-from kingslayer.clusters.agent.processes import Refused, descendants, is_runtime, parents
+from kingslayer.clusters.agent.processes import OUTPUT_BYTES, Refused, descendants, is_runtime, parents
 from kingslayer.clusters.agent.rights import as_server, spawn
 from kingslayer.clusters.agent.seccomp import Seccomp
 
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 KILL_TIMEOUT_S = 2.0
-OUTPUT_BYTES = 32 << 10
 """So much is kept of the last output of a server that ends by itself: a panic with its stack trace."""
 
 

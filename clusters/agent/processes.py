@@ -9,13 +9,15 @@ import contextlib
 import ctypes
 import os
 import signal
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 TOOL_TIMEOUT_S = 5.0
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 
-LIBC = ctypes.CDLL(None, use_errno=True)
+OUTPUT_BYTES = 32 << 10
+
+LIBC = ctypes.CDLL(None if os.name == "posix" else "msvcrt", use_errno=True)  # the simulator imports this on Windows
 
 
 class Refused(Exception):
@@ -83,14 +85,14 @@ def _children(pid: int) -> list[int]:
     return found
 
 
-def signal_below(root: int, number: int, spared: Collection[int] = ()) -> set[int]:
-    """Send a signal to all processes below `root`, and return their pids.
+def signal_all(find: Callable[[], list[int]], number: int, spared: Collection[int] = ()) -> set[int]:
+    """Send a signal to all processes that `find` returns, such as those below one process. Return their pids.
 
     Parents come first: a script whose child has ended would run its next line. SIGSTOP and SIGKILL also reach the
     processes that are started meanwhile.
     """
     sent: set[int] = set()
-    while found := [pid for pid in below(root) if pid not in sent and pid not in spared]:
+    while found := [pid for pid in find() if pid not in sent and pid not in spared]:
         for pid in found:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, number)
@@ -127,9 +129,9 @@ def adopt_orphans() -> None:
     LIBC.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
-def die_with(parent_pid: int, number: int = signal.SIGKILL) -> None:
-    """In a child: let it get this signal when its parent ends, even if that is killed by SIGKILL."""
-    LIBC.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0)
+def die_with(parent_pid: int, number: int = 0) -> None:
+    """In a child: let it get this signal, or SIGKILL, when its parent ends, even if that is killed by SIGKILL."""
+    LIBC.prctl(PR_SET_PDEATHSIG, number or signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent_pid:
         os._exit(127)
 

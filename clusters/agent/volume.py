@@ -173,12 +173,3 @@ def call(name: str, *args: object) -> None:
     if getattr(LIBC, name)(*args):
         number = ctypes.get_errno()
         raise OSError(number, f"{name}: {os.strerror(number)}")
-
-
-def flush_names(folder: str) -> None:
-    """Flush the names of a folder's files."""
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

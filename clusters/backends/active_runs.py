@@ -6,8 +6,6 @@ harness ends in any way. Every process that can read the folder sees the lock, a
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shutil
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -15,6 +13,8 @@ from typing import Final
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.cache import cache_folder, locked
+from kingslayer.platforms import IS_POSIX, after_fork
+from kingslayer.platforms.files import lock
 
 LOCK: Final = "lock"
 
@@ -39,16 +39,18 @@ class ActiveRun:
                 self.nodes.mkdir(parents=True)
                 self.nodes.chmod(0o755)  # for the servers' user; the cache folder around it is closed to all others
                 self._lock = (folder_of(run_id) / LOCK).open("w")
-                fcntl.flock(self._lock, fcntl.LOCK_EX)
+                lock(self._lock)
         except OSError as error:
             raise ClusterError(
                 f"the run's folder cannot be created: {error}",
                 "free space there, or set XDG_CACHE_HOME to a folder with room",
             ) from error
-        os.register_at_fork(after_in_child=self._lock.close)  # a child may live longer
+        after_fork(self._lock.close)  # a child may live longer
 
     def end(self) -> None:
         """Remove the run's folder."""
+        if not IS_POSIX:
+            self._lock.close()  # Windows cannot remove an open file
         shutil.rmtree(self.nodes.parent, ignore_errors=True)
         self._lock.close()
 
@@ -67,7 +69,7 @@ def known_runs() -> dict[str, bool]:
 def _is_locked(path: Path) -> bool:
     try:
         with path.open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            lock(file, shared=True, wait=False)
     except BlockingIOError:
         return True
     except FileNotFoundError:  # another process is removing the folder

@@ -22,6 +22,7 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends.programs import LocalProgram, Program
+from kingslayer.platforms import after_fork
 
 HELLO_TIMEOUT_S = 60.0  # a busy engine needs some time for many containers
 CALL_TIMEOUT_S = 10.0
@@ -206,4 +207,4 @@ def _release_pipes() -> None:
     os.close(null)
 
 
-os.register_at_fork(after_in_child=_release_pipes)
+after_fork(_release_pipes)

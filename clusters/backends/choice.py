@@ -9,6 +9,8 @@ from typing import Final
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Backend, System
 from kingslayer.api.system_info import info_of
+from kingslayer.platforms import IS_LINUX, IS_POSIX
+from kingslayer.platforms.needs import require_linux
 
 BACKENDS: Final[Mapping[str, str]] = {
     "docker": "kingslayer.clusters.backends.docker:DockerBackend",
@@ -39,6 +41,8 @@ def find_backend(name: str) -> BackendFactory:
     Raises:
         UsageError: there is no such backend.
     """
+    if name in BACKENDS and name != SIMULATED and not IS_POSIX:  # Windows cannot even import it
+        require_linux(f"the backend {name}")
     try:
         found: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
     except ModuleNotFoundError as error:
@@ -73,6 +77,10 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
             find_backend(name)
             hint = f"choose one of its `backends`: {', '.join(supported)}"
             raise UsageError(f"{system.name} does not run on {name}", hint)
+        if name != SIMULATED and not IS_LINUX:
+            if asked == names[-1] or SIMULATED not in map(backend_name, names):
+                require_linux(f"the backend {wanted}" if wanted else f"a real cluster of {system.name}")
+            continue
         is_plain = name == SIMULATED and not info_of(system).has_programs
         make: BackendFactory = resolve_name(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
         backend = make(run_id, *{SSH: [hosts], SIMULATED: [asked]}.get(name, []))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import platform
 import re
 import subprocess
 from collections.abc import Iterator
@@ -44,7 +45,7 @@ def is_rootless() -> bool:
 
 def why_unreachable() -> Unavailable | None:
     """Return why this machine has no route to the engine's containers; None if it should have one."""
-    return judge_engine(_info(), os.environ.get("DOCKER_HOST", ""), os.uname().release)
+    return judge_engine(_info(), os.environ.get("DOCKER_HOST", ""), platform.release())
 
 
 def judge_engine(info: str, host: str, kernel: str) -> Unavailable | None:

@@ -7,7 +7,6 @@ parts for faults of those. simulated/backend.py adds them, for servers that are 
 from __future__ import annotations
 
 import asyncio
-import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -22,6 +21,7 @@ from kingslayer.api.protocols import CLIENT_PROCESSES, Unavailable
 from kingslayer.api.relays import RELAYS
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.compat import forwarding
+from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 NODES_MAX = 254
 """As many as 192.0.2.0/24 has addresses, the network that is reserved for examples."""
@@ -123,9 +123,9 @@ class MemoryNode:
     async def signal(self, number: int) -> None:
         if self._state == "dead":
             return
-        if number == signal.SIGSTOP:
+        if number == SIGSTOP:
             self._become("paused")
-        elif number == signal.SIGCONT:
+        elif number == SIGCONT:
             self._become("running")
         else:
             self._become("dead")

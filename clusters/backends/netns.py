@@ -48,8 +48,6 @@ class NetnsBackend(RemoteBackend):
         self._run: ActiveRun | None = None
 
     def probe(self) -> Unavailable | None:
-        if not sys.platform.startswith("linux"):
-            return Unavailable("network namespaces are a part of Linux", "use Docker")
         argv = [sys.executable, "-IS", namespaces.__file__]
         try:
             done = subprocess.run(argv, capture_output=True, text=True, timeout=10)  # noqa: S603

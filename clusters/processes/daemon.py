@@ -9,6 +9,7 @@ from subprocess import DEVNULL
 from typing import Any
 
 from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.platforms.needs import require_linux
 
 
 class Daemon:
@@ -25,6 +26,7 @@ class Daemon:
     """
 
     def __init__(self, argv: Sequence[str], log: Path, folder: str = "", **options: Any) -> None:
+        require_linux("starting a server or a job's worker by its command")
         self._argv, self._log, self._folder, self._options = argv, log, folder, options
         self.current: Supervised | None = None
         self._started: list[Supervised] = []

@@ -12,13 +12,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from kingslayer.clusters.agent.processes import below, parents, signal_below, state_of
+from kingslayer import platforms
+from kingslayer.clusters.agent.processes import parents
+from kingslayer.clusters.processes.trees import signal_below, state_below
+from kingslayer.platforms.needs import require_posix
 
 T = TypeVar("T")
 
 _PROGRAM: Final = (
     "import sys; sys.modules['kingslayer'] = sys.modules['kingslayer.clusters'] = package = type(sys)(''); "
-    "package.__path__ = [sys.argv[1]]; from kingslayer.clusters.processes.supervisor import main; main(*sys.argv[2:])"
+    "package.__path__ = sys.argv[1:3]; from kingslayer.clusters.processes.supervisor import main; main(*sys.argv[3:])"
 )
 """It skips the package's own imports, which would double the time of the start."""
 
@@ -40,12 +43,14 @@ class Supervised:
     """
 
     def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "") -> None:
+        require_posix("running a program under test")
         self.pid = self._supervisor = 0
         self._program = argv[0] if argv else ""
         self._socket, self._theirs = socket.socketpair()
         self._socket.setblocking(False)
         settings = (str(self._theirs.fileno()), str(os.getpid()), "last" if until_last else "first", folder)
-        self._argv = [sys.executable, "-ISc", _PROGRAM, str(Path(__file__).parents[1]), *settings, *argv]
+        packages = (str(Path(file).parents[1]) for file in (__file__, platforms.__file__))
+        self._argv = [sys.executable, "-ISc", _PROGRAM, *packages, *settings, *argv]
         self._options = {"pass_fds": [self._theirs.fileno()], "start_new_session": True}  # Ctrl-C is for the harness
 
     async def spawn(self, start: Callable[..., Awaitable[T]], **options: Any) -> T:
@@ -72,7 +77,10 @@ class Supervised:
             signal_below(self._supervisor, number)
 
     def signal_main(self, number: int) -> None:
-        """Send a signal to the processes that have no parent in the command: its first one, or else its daemons."""
+        """Send a signal to the processes that have no parent in the command: its first one, or else its daemons.
+
+        This needs Linux.
+        """
         for pid, parent in parents().items() if self._is_alive() else ():
             if parent == self._supervisor:
                 with suppress(ProcessLookupError):
@@ -80,7 +88,7 @@ class Supervised:
 
     def state(self) -> str:
         """Return running, paused or dead."""
-        return state_of(below(self._supervisor)) if self._is_alive() else "dead"
+        return state_below(self._supervisor) if self._is_alive() else "dead"
 
     def end(self) -> None:
         """Let the supervisor kill all processes of the command, also paused ones, and end."""

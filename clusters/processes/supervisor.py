@@ -4,8 +4,9 @@ Its arguments are the descriptor of a socket to the harness, the harness's pid, 
 command. It passes its standard streams on to the command, and tells the harness the command's pid, or why it did not
 start. It ends as the command's first or last process does, with the same exit status.
 
-Every process that the command starts stays below the supervisor, also a daemon. The supervisor kills them all before it
-ends. It also ends when the harness closes the socket or dies, even by `kill -9`, and then it removes the folder.
+Every process that the command starts stays below the supervisor, also a daemon; trees.py has the limits on macOS. The
+supervisor kills them all before it ends. It also ends when the harness closes the socket or dies, even by `kill -9`,
+and then it removes the folder.
 
 It imports little, because a run may start many commands.
 """
@@ -17,21 +18,21 @@ import select
 import signal
 import time
 
-from kingslayer.clusters.agent.processes import LIBC, adopt_orphans, die_with, signal_below
+from kingslayer.clusters.processes.trees import below, die_with, forbid_core_dump, keep_together, signal_below
 
 KILL_S = 10.0
 """How long killed processes may take to end. One that waits for a broken disk never does."""
 LOOK_S = 0.25
 """How often it looks whether the harness lives. A fork of the harness may keep the socket open."""
-PR_SET_DUMPABLE = 4
 _SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP)
 
 
 def main(control: str, harness: str, until: str, folder: str, *argv: str) -> None:
     """Supervise the command. Without one, only look after the folder."""
     os.set_inheritable(socket := int(control), False)
-    adopt_orphans()
-    signals, notices = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+    keep_together()
+    signals, notices = os.pipe()
+    os.set_blocking(notices, False)
     signal.set_wakeup_fd(notices, warn_on_full_buffer=False)
     for number in _SIGNALS:
         signal.signal(number, lambda *_: None)
@@ -54,12 +55,12 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
 
 
 def _start(argv: tuple[str, ...]) -> tuple[int, int]:
-    """Start the command in a session of its own. Return its pid, and the error number if it cannot be executed."""
+    """Start the command in a process group of its own. Return its pid, and the errno if it cannot be executed."""
     supervisor, (errors, report) = os.getpid(), os.pipe()
     if not (pid := os.fork()):
         try:
-            os.setsid()
-            die_with(supervisor)
+            os.setpgid(0, 0)
+            die_with(supervisor, signal.SIGKILL)
             for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
                 signal.signal(number, signal.SIG_DFL)
             os.execvp(argv[0], argv)  # noqa: S606 - the user's program
@@ -100,14 +101,15 @@ def _kill_all() -> None:
             while os.waitpid(-1, os.WNOHANG)[0]:
                 pass
         except ChildProcessError:
-            return
+            if not below(os.getpid()):  # on macOS, orphans are not its children
+                return
         time.sleep(0.002)
 
 
 def _exit_with(code: int) -> None:
     """End with an exit code, or by the signal whose negative number it is."""
     if code < 0:
-        LIBC.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0)
+        forbid_core_dump()
         if code != -signal.SIGKILL:
             signal.signal(-code, signal.SIG_DFL)
         os.kill(os.getpid(), -code)

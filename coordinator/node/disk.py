@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kingslayer.coordinator.node import system
 from kingslayer.coordinator.node.records import ENTRY, FILE, FLUSHED, SNAPSHOT, VOTE, encode
 from kingslayer.coordinator.node.recovery import (
     BLOCK,
@@ -62,14 +62,14 @@ class Disk:
         self._whose = encode(FILE, FORMAT, node, cluster.encode())
         if not self.path.exists():
             self._create(b"")
-        self._file = os.open(self.path, os.O_RDWR)
+        self._file = system.open_file(self.path)
         buffer = self.path.read_bytes()
         self._require_own(buffer, cluster, node)
         self.recovered = found = recover(buffer)
         self.check(found)
         if found.torn:
             os.ftruncate(self._file, found.end)  # or it might come back behind new records
-            os.fsync(self._file)
+            system.flush(self._file)
         self._space = os.fstat(self._file).st_size
         # After a failed flush, the memory may have what the disk lacks. So it is written again.
         self._end = min(found.flushed, found.end)
@@ -103,9 +103,11 @@ class Disk:
         """Put a new file in the place of the old one, with a snapshot and what follows it."""
         records = _records([write], RECORDS_AT)
         try:
-            self._create(records)
-            os.close(self._file)
-            self._file = os.open(self.path, os.O_RDWR)
+            os.close(self._file)  # Windows cannot replace an open file
+            try:
+                self._create(records)
+            finally:
+                self._file = system.open_file(self.path)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(self.path)) from None
         self._end = self._space = RECORDS_AT + len(records)
@@ -115,7 +117,7 @@ class Disk:
         try:
             if end > self._space:
                 self._space = end + SPACE_BYTES
-                os.posix_fallocate(self._file, self._end, self._space - self._end)
+                system.reserve(self._file, self._end, self._space)
             self._put(data, self._end)
             self.flush(self._file)
             self._put(encode(FLUSHED, end, 0, place=FLUSHED_AT), FLUSHED_AT)
@@ -126,12 +128,12 @@ class Disk:
     @staticmethod
     def flush(file: int) -> None:
         """Return when everything that was written is on the disk."""
-        os.fdatasync(file)
+        system.flush(file, data_only=True)
 
     def _put(self, data: bytes | bytearray, offset: int) -> None:
-        written = os.pwrite(self._file, data, offset)
+        written = system.write_at(self._file, data, offset)
         while written < len(data):
-            written += os.pwrite(self._file, memoryview(data)[written:], offset + written)
+            written += system.write_at(self._file, memoryview(data)[written:], offset + written)
 
     def _create(self, records: bytes | bytearray) -> None:
         """Create the file in one step, so that it exists as a whole or not at all."""
@@ -141,9 +143,9 @@ class Disk:
             file.write(encode(FLUSHED, RECORDS_AT + len(records), 0, place=FLUSHED_AT).ljust(BLOCK, b"\0"))
             file.write(records)
             file.flush()
-            os.fsync(file.fileno())
-        new.rename(self.path)
-        os.fsync(self._folder)
+            system.flush(file.fileno())
+        new.replace(self.path)
+        system.flush_names(self.path.parent)
 
     def _require_own(self, buffer: bytes, cluster: str, node: int) -> None:
         version, owner, name = identity(buffer)
@@ -183,26 +185,12 @@ def _records(batch: Sequence[Write], place: int) -> bytearray:
     return data
 
 
-def _own(folder: Path) -> int:
-    """Create a folder where it is missing, and return it open and locked. The lock ends with this process."""
+def _own(folder: Path) -> int | None:
+    """Create a folder where it is missing, and return it open and locked."""
     for missing in reversed([place for place in (folder, *folder.parents) if not place.exists()]):
         missing.mkdir(exist_ok=True)
-        _flush_names(missing.parent)
-    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
-        os.close(opened)
-        raise OSError(error.errno, "another process uses this folder", str(folder)) from None
-    return opened
-
-
-def _flush_names(folder: Path) -> None:
-    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(opened)
-    finally:
-        os.close(opened)
+        system.flush_names(missing.parent)
+    return system.lock(folder)
 
 
 __all__ = ["DamagedError", "Disk", "Write", "WrongFileError", "owner"]

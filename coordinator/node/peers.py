@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import hmac
 import json
-import socket
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
 from kingslayer.coordinator.node.messages import Forward
+from kingslayer.coordinator.node.system import limit_silence
 from kingslayer.coordinator.node.wire import (
     MalformedError,
     PeerMessage,
@@ -157,7 +157,7 @@ class _Link:
             async with asyncio.timeout(CONNECT_S):
                 transport, sender = await asyncio.get_running_loop().create_connection(self._sender, ip, int(port))
             connection = transport.get_extra_info("socket")
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
+            limit_silence(connection, ACK_TIMEOUT_MS)
             transport.write(self._hello)
             self.connected = sender
             await sender.lost.wait()

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.api.errors import UsageError
-from kingslayer.clusters.agent.processes import die_with
+from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.history.verdict import Summary

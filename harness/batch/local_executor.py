@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import time
@@ -22,6 +21,7 @@ from kingslayer.harness.batch.warm import Warm
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
@@ -33,7 +33,7 @@ GRACE_S: Final = 60.0
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
     """Return how many of these runs to do at a time: simulated ones use all processors, real ones must not compete."""
     try:
-        return len(os.sched_getaffinity(0)) if all(map(is_simulated, configs)) else 1
+        return cpu_count() if all(map(is_simulated, configs)) else 1
     except UsageError:  # the check of the batch says which run is not possible
         return 1
 

@@ -14,6 +14,7 @@ from typing import Final, Protocol, Self
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.needs import require_posix
 
 POLL_S: Final = 0.5
 """How often the pool asks whether it has more slots."""
@@ -51,6 +52,7 @@ class Pool:
     """
 
     def __init__(self, executor: Executor) -> None:
+        require_posix("doing many runs in one command")
         self._executor = executor
         self._threads = ThreadPoolExecutor(_THREADS_MAX)
         self._exit = ExitStack()

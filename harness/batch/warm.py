@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from kingslayer.api.errors import UsageError, problem_of
-from kingslayer.clusters.agent.processes import die_with
+from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session

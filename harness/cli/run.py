@@ -16,6 +16,7 @@ from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
 from kingslayer.options.config import OPTIONS, RunConfig
 from kingslayer.options.option import split_names
+from kingslayer.platforms.needs import require_linux, require_posix
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
@@ -196,7 +197,9 @@ def clean(hosts: str) -> None:
 
     With --hosts, remove instead what runs have left on these machines, and the systems that they have installed there.
     """
+    require_posix("kingslayer clean")
     if hosts:
+        require_linux("the backend ssh")
         from kingslayer.clusters.backends.ssh.hosts import read_hosts
         from kingslayer.clusters.backends.ssh.machine import clean as clean_hosts
 

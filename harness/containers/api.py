@@ -13,6 +13,7 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.containers import find, processes
 from kingslayer.harness.containers.links import CUT, link_fault
 from kingslayer.nemesis.packet_effects import PacketEffects
+from kingslayer.platforms.needs import require_linux
 
 __tracebackhide__ = True  # pytest shows an error at the line of the test
 
@@ -25,6 +26,7 @@ class Containers:
     """The fixture `containers`. Call it to choose containers that run already."""
 
     def __init__(self) -> None:
+        require_linux("a fault in a running container")
         self._faults = ExitStack()
 
     def __call__(self, *names: object, project: str = "", label: str = "") -> Chosen:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
 from math import isfinite
 from pathlib import Path
@@ -13,23 +12,14 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError, ContractError, describe, is_unexpected, traceback_of
 from kingslayer.history.op import EXCEPTION, MISTAKE, EventType, Op
+from kingslayer.platforms.clock import now_ns
 
 FLUSH_S: Final = 0.05
 EXCEPTIONS_MAX: Final = 10
 TRACEBACK_CHARS_MAX: Final = 10_000
 _FULL_BYTES: Final = 1 << 16
 _LISTS: Final = (list, tuple)
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _PLAIN: Final = frozenset((type(None), bool, int, str, msgspec.UnsetType))
-
-
-def clock_ns() -> int:
-    """Return the nanoseconds since the machine was started, including the time for which it slept.
-
-    CLOCK_MONOTONIC stands still while a machine sleeps. A lease that a server ends by the time of day would then seem
-    to end too early.
-    """
-    return time.clock_gettime_ns(_CLOCK)
 
 
 class Recorder:
@@ -51,7 +41,7 @@ class Recorder:
         ClusterError: the file cannot be created.
     """
 
-    def __init__(self, path: Path, clock_ns: Callable[[], int] = clock_ns) -> None:
+    def __init__(self, path: Path, clock_ns: Callable[[], int] = now_ns) -> None:
         self._path = path
         self._clock_ns = clock_ns
         self._buffer = bytearray()

@@ -27,7 +27,7 @@ from kingslayer.generator import Generator, nemesis, sequence, stagger, time_lim
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.judge import Criteria, judge
 from kingslayer.harness.run.observer import PROGRESS_S, Observer, Progress, Result
-from kingslayer.harness.run.recorder import Recorder, clock_ns
+from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_own_stalls
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.run.worker import Drive
@@ -42,6 +42,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.options.config import RunConfig, RunRecord, Schedule
+from kingslayer.platforms.clock import now_ns
 from kingslayer.release import VERSION
 from kingslayer.text.quoting import command_line
 
@@ -134,7 +135,7 @@ class Run:
     observer: Observer
     stop: Stop = field(default_factory=Stop)
     has_report: bool = True
-    clock_ns: Callable[[], int] = clock_ns
+    clock_ns: Callable[[], int] = now_ns
 
     @cached_property
     def folder(self) -> RunFolder:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
-import stat
 import warnings
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -20,6 +18,7 @@ from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, Op
 from kingslayer.history.verdict import Summary
 from kingslayer.options.limits import cut
+from kingslayer.platforms.files import open_regular, point_link, regular_files
 from kingslayer.release import VERSION
 from kingslayer.text.quoting import file_name
 
@@ -80,8 +79,7 @@ class RunFolder:
 
     def _point_latest(self, store: Path) -> None:
         link = store / f".latest-{self.path.parent.name}-{self.path.name}"  # unique, even if an earlier run was killed
-        link.symlink_to(self.path.relative_to(store))
-        link.replace(store / "latest")
+        point_link(store / "latest", self.path.relative_to(store), link)
 
     def write(self, name: str, data: bytes | str) -> Path:
         """Write a file of the run, and return its path.
@@ -121,7 +119,7 @@ class RunFolder:
         Raises:
             OSError: it is missing, or no regular file.
         """
-        return _opened(self.path / name)
+        return open_regular(self.path / name)
 
     def record(self) -> RunRecord | None:
         """Return the content of run.json; None if there is no such file.
@@ -149,7 +147,7 @@ class RunFolder:
         """
         path = self.path / HISTORY
         try:
-            with _opened(path) as file:
+            with open_regular(path) as file:
                 data = file.read()
         except OSError as error:
             raise HistoryError(f"{path}: {error.strerror}", "give the folder of a run, such as store/latest") from error
@@ -176,18 +174,18 @@ class RunFolder:
         """Return the last `tail_bytes` of each log, by node and name of the log."""
         found: dict[str, dict[str, str]] = {}
         nodes = self.path / NODES
-        for folder, _, names, descriptor in os.fwalk(nodes) if nodes.is_dir() else ():  # it follows no links
-            for name in sorted(names) if Path(folder).parent == nodes else ():
-                with contextlib.suppress(OSError), _opened(name, descriptor) as file:
+        for path, file in regular_files(nodes) if nodes.is_dir() else ():
+            if path.parent.parent == nodes:
+                with contextlib.suppress(OSError):
                     file.seek(max(0, os.fstat(file.fileno()).st_size - tail_bytes))
                     log = file.read(tail_bytes).decode(errors="replace")
-                    found.setdefault(Path(folder).name, {})[name] = log
+                    found.setdefault(path.parent.name, {})[path.name] = log
         return dict(sorted(found.items()))
 
     def _read(self, name: str, kind: type[T]) -> T | None:
         path = self.path / name
         try:
-            with _opened(path) as file:
+            with open_regular(path) as file:
                 return decoded(file.read(), kind, path)
         except FileNotFoundError:
             return None
@@ -229,21 +227,6 @@ class RunFolder:
         is_whole = b'"process":"run","type":"ok","f":"final"' in history
         end = Op(last.index + 1, last.time, "run", "ok" if is_whole else "info", END)
         return b"" if last.f == END else msgspec.json.encode(end) + b"\n"
-
-
-def _opened(path: str | Path, folder: int | None = None) -> BinaryIO:
-    """Open a regular file.
-
-    Args:
-        path: of the file.
-        folder: descriptor of the folder to which the path is relative.
-
-    Raises:
-        OSError: there is no such file, or it is a link, a folder, a FIFO or a device.
-    """
-    if not stat.S_ISREG(os.stat(path, dir_fd=folder, follow_symlinks=False).st_mode):
-        raise OSError(errno.EINVAL, "not a regular file", str(path))
-    return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder), "rb")
 
 
 def _cannot_write(path: Path, error: OSError) -> ClusterError:

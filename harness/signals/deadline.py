@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Final
 
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
+from kingslayer.platforms.signals import BREAK, interrupt_main
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
 
 _GRACE_SHARE: Final = 0.1
 _GRACE_S: Final = 1.0  # a checker that watches the limit itself ends first, with a better reason or with its anomalies
-_SIGNAL: Final = signal.SIGVTALRM  # not SIGALRM, which test runners use for their own limits
 
 
 class _Overrun(BaseException):
@@ -47,8 +47,8 @@ class _Limited:
         self._is_checking = False
 
     def check(self, history: History) -> Verdict:
-        timer = threading.Timer(self._deadline.left_s(), signal.pthread_kill, (threading.get_ident(), _SIGNAL))
-        before = signal.signal(_SIGNAL, self._interrupt)
+        timer = threading.Timer(self._deadline.left_s(), interrupt_main, (BREAK,))
+        before = signal.signal(BREAK, self._interrupt)
         try:
             try:
                 self._is_checking = True
@@ -65,7 +65,7 @@ class _Limited:
             timer.cancel()
             if timer.is_alive():
                 timer.join()
-            signal.signal(_SIGNAL, before)
+            signal.signal(BREAK, before)
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         if self._is_checking:

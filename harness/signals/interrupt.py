@@ -19,6 +19,7 @@ from kingslayer.harness.signals.hooks import END_S, is_users
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import BLOCKED_S, Watchdog
 from kingslayer.history.causes import Cause
+from kingslayer.platforms.signals import ALARM
 
 T = TypeVar("T")
 
@@ -81,8 +82,8 @@ def alarms_end(cancel: Callable[[], None]) -> Iterator[None]:
     Args:
         cancel: lets the block end soon.
     """
-    handler = signal.getsignal(signal.SIGALRM)
-    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+    handler = ALARM and signal.getsignal(ALARM)
+    if not ALARM or not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
         return
     raised: list[BaseException] = []
@@ -94,11 +95,11 @@ def alarms_end(cancel: Callable[[], None]) -> Iterator[None]:
             raised.append(error)
             cancel()
 
-    signal.signal(signal.SIGALRM, later)
+    signal.signal(ALARM, later)
     try:
         yield
     finally:
-        signal.signal(signal.SIGALRM, handler)
+        signal.signal(ALARM, handler)
         if raised:
             raise raised[0].with_traceback(None) from None
 

@@ -10,6 +10,7 @@ import asyncio
 import os
 import select
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -22,11 +23,9 @@ from types import FrameType
 from typing import Any, Final
 
 from kingslayer.api.errors import ContractError, place_of_frame
-from kingslayer.harness.signals.computing import SIGNALS, is_computing
+from kingslayer.harness.signals.computing import is_computing
 from kingslayer.harness.signals.stop import Stop
-
-BREAK: Final = signal.SIGVTALRM
-"""The signal that interrupts code that blocks the event loop. Nothing else uses it."""
+from kingslayer.platforms.signals import BREAK, STOPPING, interrupt_main
 
 TICK_S: Final = 0.1
 BLOCKED_S: Final = 10.0
@@ -45,7 +44,7 @@ QUIT_S: Final = 9.5
 _CLEAN: Final = """
 import os, sys, time
 for _ in range(100):
-    if os.path.exists("/proc/" + sys.argv[1]):
+    if os.getppid() == int(sys.argv[1]):
         time.sleep(0.1)
 from kingslayer.clusters.backends.leftovers import clean
 clean()
@@ -95,10 +94,10 @@ class Watchdog:
         self._signals = 0  # that `stopped` was not called for yet
         self._silent_ticks = 0
         self._cut_s = VERDICT_S  # after a stop
-        reader, self._writer = os.pipe()
-        os.set_blocking(self._writer, False)
-        self._wakeup = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-        self._handlers = {number: signal.signal(number, lambda *_: None) for number in SIGNALS}
+        reader, self._writer = socket.socketpair()  # Windows cannot wait for a pipe
+        self._writer.setblocking(False)
+        self._wakeup = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
+        self._handlers = {number: signal.signal(number, lambda *_: None) for number in STOPPING}
         self._handlers[BREAK] = signal.signal(BREAK, self._break)
         self._thread = threading.Thread(target=self._run, args=(reader,), name="kingslayer watchdog", daemon=True)
         self._thread.start()
@@ -106,7 +105,7 @@ class Watchdog:
     def close(self) -> None:
         """End the thread, and restore the handlers of signals."""
         signal.set_wakeup_fd(self._wakeup)
-        os.close(self._writer)
+        self._writer.close()
         self._thread.join()
         for number, handler in self._handlers.items():
             signal.signal(number, handler)
@@ -115,20 +114,20 @@ class Watchdog:
         """From now on, interrupt code that blocks the loop for longer than this, and let the run go on."""
         self._blocked_s, self._only_interrupt = blocked_s, True
 
-    def _run(self, reader: int) -> None:
+    def _run(self, reader: socket.socket) -> None:
         while True:
             if select.select([reader], [], [], TICK_S)[0]:
-                numbers = os.read(reader, 64)
+                numbers = reader.recv(64)
                 if not numbers:
                     break
                 for number in numbers:
-                    if number in SIGNALS:
+                    if number in STOPPING:
                         self._stopped_s = self._stopped_s or time.monotonic()
                         self._signals += 1
                         self._in_loop(self._deliver)
                 continue
             self._look()
-        os.close(reader)
+        reader.close()
 
     def _look(self) -> None:
         """Interrupt code that blocks the loop, and end what takes too long after a stop."""
@@ -136,7 +135,7 @@ class Watchdog:
         self._in_loop(self._beat)
         allowed_s = self._blocked_s if self._stopped_s is None else BLOCKED_AFTER_STOP_S
         if self._silent_ticks * TICK_S > allowed_s:  # in ticks, because this thread may have been stopped as well
-            signal.pthread_kill(threading.main_thread().ident or 0, BREAK)
+            interrupt_main(BREAK)
         if self._stopped_s is None:
             return
         after_s = time.monotonic() - self._stopped_s
@@ -145,7 +144,7 @@ class Watchdog:
         if after_s > self._cut_s:
             self._cut_s += CUT_AGAIN_S
             if is_computing():
-                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+                interrupt_main(signal.SIGINT)
             else:
                 self._in_loop(self._task.cancel)
 

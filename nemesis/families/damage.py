@@ -11,7 +11,6 @@ made new promises since then. So the node leaves the cluster, and comes back as 
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Sequence
 from random import Random
 from typing import Any, Final, Literal
@@ -26,6 +25,7 @@ from kingslayer.nemesis.families.membership import Membership, MembershipParams
 from kingslayer.nemesis.families.membership import choose as choose_member
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import require_running, signal_servers, states, wait_states
+from kingslayer.platforms.signals import SIGKILL
 
 How = Literal["flip", "truncate", "old", "misplace", "zero", "stale"]
 HOWS: Final[tuple[How, ...]] = ("flip", "truncate", "old")
@@ -94,7 +94,7 @@ class Damage:
             await asyncio.gather(*(nodes[name].files.copy(patterns) for name in params.nodes))
             await asyncio.sleep(params.age_s)
         self._hit = params.nodes
-        await signal_servers(nodes, self._hit, signal.SIGKILL)
+        await signal_servers(nodes, self._hit, SIGKILL)
         await wait_states(nodes, self._hit, {"dead"}, "not dead before the damage")
         for name in self._hit:
             self._damaged[name] = await nodes[name].files.damage(params.how, patterns, params.share)

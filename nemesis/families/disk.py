@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import signal
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final, Literal
@@ -27,6 +26,7 @@ from kingslayer.nemesis.measure import (
 )
 from kingslayer.nemesis.points import administer
 from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.platforms.signals import SIGKILL
 
 Trouble = Literal["full", "read-only", "slow"]
 TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
@@ -110,7 +110,7 @@ class Disk:
         """
         nodes, params = self._cluster.nodes, self._params
         if params.trouble != "slow":
-            await signal_servers(nodes, self._hit, signal.SIGKILL)
+            await signal_servers(nodes, self._hit, SIGKILL)
             await wait_states(nodes, self._hit, {"dead"}, "not dead before the disk is repaired")
         await every((nodes[name].disk.mend() for name in self._hit), "heal of the disk")
         await every((nodes[name].flush_delay.set(0) for name in self._hit), "heal of the disk")

@@ -5,7 +5,6 @@ A long garbage collection or a suspended laptop does the same to a client that b
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Sequence
 from random import Random
 from typing import Any, Literal
@@ -15,6 +14,7 @@ from kingslayer.api.protocols import CLIENT_PROCESSES, ClientProcess, Cluster
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import until
 from kingslayer.nemesis.targets import Params
+from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 HINT = "did it end? its last output is on the terminal"
 
@@ -58,7 +58,7 @@ class Freeze:
         if dead := [host.name for host in self._hit if host.state() != "running"]:
             raise FaultError(f"client processes that do not run: {', '.join(dead)}", HINT)
         for host in self._hit:
-            host.signal(signal.SIGSTOP)
+            host.signal(SIGSTOP)
         return {"clients": [host.name for host in self._hit]}
 
     async def verify(self) -> dict[str, Any]:
@@ -66,7 +66,7 @@ class Freeze:
 
     async def heal(self) -> dict[str, Any]:
         for host in self._hit:
-            host.signal(signal.SIGCONT)
+            host.signal(SIGCONT)
         return {"states": await self._wait({"running", "dead"}, "still frozen after the heal")}
 
     async def _wait(self, wanted: set[str], what: str) -> dict[str, str]:

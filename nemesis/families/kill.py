@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Sequence
 from random import Random
 from typing import Any
@@ -13,6 +12,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import require_running, restart_dead, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.platforms.signals import SIGKILL
 
 
 class KillParams(TargetParams, frozen=True):
@@ -33,7 +33,7 @@ class Kill:
 
     async def inject(self) -> dict[str, Any]:
         await require_running(self._group.nodes, self._hit)
-        await signal_servers(self._group.nodes, self._hit, signal.SIGKILL)
+        await signal_servers(self._group.nodes, self._hit, SIGKILL)
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:

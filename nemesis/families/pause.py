@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Sequence
 from random import Random
 from typing import Any
@@ -13,6 +12,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 
 class PauseParams(TargetParams, frozen=True):
@@ -33,7 +33,7 @@ class Pause:
 
     async def inject(self) -> dict[str, Any]:
         await require_running(self._nodes, self._hit)
-        await signal_servers(self._nodes, self._hit, signal.SIGSTOP)
+        await signal_servers(self._nodes, self._hit, SIGSTOP)
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:
@@ -41,7 +41,7 @@ class Pause:
 
     async def heal(self) -> dict[str, Any]:
         """Let the servers go on. One that has died in the meantime stays dead."""
-        await signal_servers(self._nodes, self._hit, signal.SIGCONT)
+        await signal_servers(self._nodes, self._hit, SIGCONT)
         return {"states": await wait_states(self._nodes, self._hit, {"running", "dead"}, "still paused after the heal")}
 
 

@@ -24,6 +24,7 @@ from kingslayer.nemesis.measure import (
     wait_states,
 )
 from kingslayer.nemesis.targets import TargetParams, pick
+from kingslayer.platforms.signals import SIGKILL, Signals
 
 Action = Literal["stop", "signal", "burst", "slow", "restarts", "memory"]
 ACTIONS: Final[tuple[Action, ...]] = ("stop", "signal", "burst", "slow", "restarts", "memory")
@@ -80,7 +81,7 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
         needs = NEEDS[self.action]
         if {name for name in ("signal", "period_s", "share") if getattr(self, name)} != set(needs):
             raise ValueError(f"action {self.action} takes {' and '.join(needs) or 'nothing'}, not 0, and nothing else")
-        if self.signal and (self.signal in OWN_SIGNALS or self.signal not in signal.Signals.__members__):
+        if self.signal and (self.signal in OWN_SIGNALS or self.signal not in Signals.__members__):
             raise ValueError(
                 f"{self.signal} is not a signal, or is one of {', '.join(OWN_SIGNALS)}, which other faults send"
             )
@@ -129,7 +130,7 @@ class Process:
         elif params.share:
             await every((nodes[name].cpu.throttle(params.period_s, params.share) for name in self._hit), params.action)
         else:
-            await signal_servers(nodes, self._hit, signal.Signals[params.signal or "SIGTERM"])
+            await signal_servers(nodes, self._hit, Signals[params.signal or "SIGTERM"])
         return {"nodes": list(self._hit), "effects": EFFECTS[params.action]} | sizes
 
     async def verify(self) -> dict[str, Any]:
@@ -164,7 +165,7 @@ class Process:
         if self._params.share:
             await every((self._nodes[name].cpu.throttle(0, 0) for name in self._hit), "heal of the CPU throttling")
         if self._params.action in ("stop", "signal"):
-            await signal_servers(self._nodes, self._hit, signal.SIGKILL)
+            await signal_servers(self._nodes, self._hit, SIGKILL)
             await wait_states(self._nodes, self._hit, {"dead"}, "not dead")
         if self._params.action == "memory":
             await every((self._nodes[name].memory.unlimit() for name in self._hit), "heal of memory")
@@ -185,7 +186,7 @@ class Process:
         return {"looks": await until(look, what, hint, looks_max=STOP_LOOKS)}
 
     async def _undelivered(self) -> list[str]:
-        number = signal.Signals[self._params.signal]
+        number = Signals[self._params.signal]
         waiting = await asyncio.gather(*(self._nodes[name].cpu.pending(number) for name in self._hit))
         return [f"{number.name} still waits on {name}" for name, waits in zip(self._hit, waiting, strict=True) if waits]
 
@@ -225,7 +226,7 @@ class Process:
         """Kill a server and start it again in each period. A round is complete when it has been dead and runs again."""
         node, half_s = self._nodes[name], self._params.period_s / 2
         while True:
-            await node.signal(signal.SIGKILL)
+            await node.signal(SIGKILL)
             await wait_states(self._nodes, [name], {"dead"}, "not dead")
             await asyncio.sleep(half_s)
             # A heal must not cancel a start half-way: it would start a second server.

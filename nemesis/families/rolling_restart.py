@@ -11,7 +11,6 @@ minority returns. In a cluster of odd size, the successor is now the only runnin
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Sequence
 from contextlib import suppress
 from random import Random
@@ -24,6 +23,7 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording, log_uniform
 from kingslayer.nemesis.measure import require_running, restart_dead, signal_servers, wait_states
 from kingslayer.nemesis.targets import Params
+from kingslayer.platforms.signals import SIGKILL
 from kingslayer.text.short_forms import plain
 
 NODES_MIN: Final = 3
@@ -106,7 +106,7 @@ class RollingRestart:
 
     async def _kill(self, names: Sequence[str]) -> None:
         self._hit += names
-        await signal_servers(self._cluster.nodes, names, signal.SIGKILL)
+        await signal_servers(self._cluster.nodes, names, SIGKILL)
         await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
 
     async def _let_serve(self, names: Sequence[str]) -> None:

@@ -20,6 +20,7 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.measure import LOGS, restart_dead, signal_servers, until, wait_states
 from kingslayer.nemesis.targets import Params
+from kingslayer.platforms.signals import SIGKILL
 
 VERSION_LOOKS_MAX: Final = 3000
 """About a minute: some servers tell their version only when they serve."""
@@ -69,7 +70,7 @@ class Upgrade:
             await signal_servers(self._cluster.nodes, self._hit, signal.SIGTERM)
             with suppress(FaultError):
                 await self.verify()
-        await signal_servers(self._cluster.nodes, self._hit, signal.SIGKILL)
+        await signal_servers(self._cluster.nodes, self._hit, SIGKILL)
         return {"nodes": self._hit, "to": self._version}
 
     async def verify(self) -> dict[str, Any]:

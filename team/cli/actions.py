@@ -51,8 +51,8 @@ PAUSING_LEASE_MIN_S: Final = 1.0
 """Under a shorter lease, a command that pauses whenever the lease may have ended would hardly ever run."""
 DECIDED_S: Final = 10.0
 """How long a command waits for the outcome of an election."""
-NOT_NOW: Final = os.EX_TEMPFAIL
-"""The exit code, 75, with which a command postpones its task."""
+NOT_NOW: Final = 75
+"""The exit code EX_TEMPFAIL, with which a command postpones its task."""
 LISTED_MAX: Final = 10
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from kingslayer.platforms.needs import require_posix
 from kingslayer.team.cli import cli_leaders, cli_tasks
 from kingslayer.team.cli.cli_options import AS_JSON, CAN, finds_team, given, is_agent, with_team
 from kingslayer.text.extras import install_extra
@@ -52,6 +53,7 @@ def team(context: click.Context, watch: bool, brief: bool, as_json: bool) -> Non
 
     Without a command, it shows who leads, the tasks, and the agents that are here.
     """
+    require_posix("kingslayer team")
     if context.invoked_subcommand is not None:
         if watch:
             raise click.UsageError("--watch shows the status, so it goes with no other command")

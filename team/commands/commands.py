@@ -17,7 +17,7 @@ from pathlib import PurePath
 from typing import IO, Any, Final, NamedTuple
 
 from kingslayer.api.errors import UsageError
-from kingslayer.team.commands import orphans
+from kingslayer.platforms.processes import kill_family
 from kingslayer.team.leases import belief
 from kingslayer.team.storage.calls import LOG
 
@@ -145,7 +145,7 @@ async def run(
         process.stdin.close()
         await ended(asyncio.create_task(process.wait()))
         if (process.returncode or 0) < 0:  # the supervisor was killed
-            orphans.kill(mark, process.pid)
+            kill_family(mark, process.pid)
         for task in copying:
             task.cancel()
     code = process.returncode or 0

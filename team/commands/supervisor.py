@@ -27,7 +27,8 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
-from kingslayer.clusters.agent.processes import adopt_orphans, die_with, signal_below
+from kingslayer.clusters.processes.trees import die_with, keep_together, signal_below
+from kingslayer.platforms import clock
 from kingslayer.team.commands import orphans
 
 TICK_S = 0.1
@@ -64,8 +65,8 @@ class Supervisor:
         for number in (signal.SIGCHLD, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, lambda *_: None)
         signal.signal(signal.SIGTERM, lambda *_: self._end())
-        adopt_orphans()
-        dies_with_us = partial(die_with, os.getpid())
+        keep_together()
+        dies_with_us = partial(die_with, os.getpid(), signal.SIGKILL)
         self._watchdog = orphans.start_watchdog(mark)
         environment = {**os.environ, mark: "1"}
         self._process = subprocess.Popen(command, stdin=terminal, env=environment, preexec_fn=dies_with_us)  # noqa: S603
@@ -80,7 +81,7 @@ class Supervisor:
             if 0 in ready and not self._read_deadline():
                 inputs.remove(0)
                 self._end()
-            now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
+            now_s = clock.now_s()
             if self._pauses and self._kill_s == inf:
                 self._pause(is_due=now_s >= self._until_s - TICK_S)
                 continue
@@ -112,7 +113,7 @@ class Supervisor:
     def _end(self) -> None:
         """Ask every process of the command to end, once."""
         if self._kill_s == inf:
-            self._kill_s = time.clock_gettime(time.CLOCK_BOOTTIME) + self._stop_s
+            self._kill_s = clock.now_s() + self._stop_s
             _signal_all(signal.SIGTERM)
 
     def _reap(self) -> int | None:

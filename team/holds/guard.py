@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kingslayer.api.errors import UsageError
+from kingslayer.platforms import processes
 from kingslayer.team.holds.holds import HeldError, Hold
 from kingslayer.team.holds.patterns import covers
 from kingslayer.team.leases.belief import host, machine
@@ -96,7 +97,7 @@ def client_pid() -> int:
     """Return the process that talks to this one through its standard input and output: the agent of an MCP server.
 
     Launchers stand in between, such as `uv run` or a script. They pass on their own input or output, or are shells
-    that wait for a pipeline.
+    that wait for a pipeline. Only Linux shows that, so elsewhere this is the parent.
     """
 
     def name_of(pid: int, link: str) -> str:
@@ -129,11 +130,10 @@ def _is_own(hold: Hold, agents: Sequence[Agent]) -> bool:
 
 def _ancestors() -> Iterator[int]:
     """Yield the parent of this process, its parent, and so on."""
-    pid = os.getppid()
+    pid, table = os.getppid(), processes.table()
     while pid:
         yield pid
-        stat = places.text_in(Path(f"/proc/{pid}/stat")).rpartition(")")[2].split()
-        pid = int(stat[1]) if stat else 0
+        pid = table[pid].parent if pid in table else 0
 
 
 def _unguarded_worktree(hook: Path) -> str | None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import time
 from contextlib import suppress
 from functools import cache
 from math import inf
 from pathlib import Path
 from typing import Final
+
+from kingslayer.platforms.clock import now_s as now_s
+from kingslayer.platforms.processes import boot_id
 
 DRIFT: Final = 0.01
 """How much faster than the holder's clock the clock of a successor may run."""
@@ -56,22 +57,13 @@ class Belief:
 @cache
 def machine() -> str:
     """Return a name that processes share if they have the same clock `now_s` and the same process ids."""
-    parts = []
-    with suppress(OSError):
-        parts.append(Path("/proc/sys/kernel/random/boot_id").read_text().strip())
+    parts = [boot_id()]
+    with suppress(OSError):  # only Linux has namespaces
         for kind in ("pid", "time"):
             parts.append(str(Path(f"/proc/self/ns/{kind}").stat().st_ino))
-    return "-".join(parts) or os.urandom(8).hex()
+    return "-".join(parts)
 
 
 def host() -> str:
     """Return a name that processes share if they run on one kernel, and so see the same load."""
     return machine()[:36]  # the boot id
-
-
-def now_s() -> float:
-    """Return the time of a clock that nobody sets, and that goes on while this machine sleeps, in seconds.
-
-    CLOCK_MONOTONIC does not: whoever used it would wake up and believe that no time has passed.
-    """
-    return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.api.errors import OpError
+from kingslayer.platforms import load_average
 from kingslayer.team.leases.belief import host
 from kingslayer.team.leases.keeping import RENEWALS, LeasedKey
 from kingslayer.team.limits import LEASE_S
@@ -83,7 +84,7 @@ class Roster:
     @property
     def me(self) -> Agent:
         """What this agent tells of itself now."""
-        load = round(os.getloadavg()[0] / (os.cpu_count() or 1), 2)
+        load = round(load_average() / (os.cpu_count() or 1), 2)
         return msgspec.structs.replace(self._me, heard_s=time.time(), load=load)
 
     def appear(self, can: Sequence[str] = (), stands: Sequence[str] = (), lease_s: float = LEASE_S) -> None:

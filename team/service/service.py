@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import fcntl
 import ipaddress
 import os
 import re
@@ -18,6 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.platforms.files import lock
 from kingslayer.team.commands import commands
 from kingslayer.team.service.addresses import Address, parse, without_secret
 from kingslayer.team.service.engines import client_address, facets_at, node_command
@@ -196,7 +196,7 @@ def _require_unused(folder: Path) -> None:
     with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
         opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            fcntl.flock(opened, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            lock(opened, shared=True, wait=False)
         except BlockingIOError:
             hint = "`kingslayer team` shows it. A second service needs --data and --port of its own"
             raise UsageError(f"a service runs already with the data in {folder}", hint) from None

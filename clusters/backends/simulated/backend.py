@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
-import signal
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.nodes import DataFile, Node, Root, ServerEnd
 from kingslayer.api.parts import Probes
 from kingslayer.clusters.agent.data_files import data_files
-from kingslayer.clusters.agent.machine import OUTPUT_BYTES
+from kingslayer.clusters.agent.processes import OUTPUT_BYTES
 from kingslayer.clusters.backends import leftovers
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode, Network
@@ -28,6 +27,8 @@ from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, L
 from kingslayer.clusters.backends.simulated.process import Process
 from kingslayer.clusters.backends.simulated.programs import program_of
 from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.platforms import IS_POSIX
+from kingslayer.platforms.signals import SIGCONT
 
 FIRST_PORT: Final = 32768
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+(?=>)")
@@ -64,7 +65,7 @@ class SimulatedNode(MemoryNode):
         self._ends: list[tuple[float, ServerEnd]] = []
         self._born_s, self._log_start = 0.0, 0
         self._misuse: asyncio.Future[ContractError] = self._loop.create_future()
-        self._storage = Storage()
+        self._storage = Storage(folder.parent)
         self.links = self.probes = self.packets = Interface(ip, network.links, network.touch)
         boot_s = self._loop.random.uniform(0, 1e6)
         self.clock = Clock(self._loop, boot_s, lambda: self._process.context if self._process else None)
@@ -98,7 +99,7 @@ class SimulatedNode(MemoryNode):
         return self.starts
 
     async def signal(self, number: int) -> None:
-        if number == signal.SIGCONT or not (self._process and self._process.signal(number)):
+        if number == SIGCONT or not (self._process and self._process.signal(number)):
             await super().signal(number)
 
     async def run(self, argv: Sequence[str], *, timeout_s: float = 10.0) -> tuple[int, str]:
@@ -184,7 +185,8 @@ class SimulatedBackend(MemoryBackend):
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
             hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="simulated") simulate'
             raise UsageError("simulated programs need a run of their own", hint)
-        leftovers.sweep_files()
+        if IS_POSIX:  # Windows has no locks that tell killed runs from active ones
+            leftovers.sweep_files()
         self._files = self._files or ActiveRun(self._run_id)
         loop.links = self._network = SimulatedNetwork(loop)
         self.harness = _Harness(CLIENTS, Interface(CLIENTS, self._network.links, self._network.touch))

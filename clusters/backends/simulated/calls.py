@@ -9,6 +9,7 @@ import mmap
 import os
 import random
 import signal
+import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -18,10 +19,11 @@ from threading import Condition, Thread, get_ident
 from typing import Any, Final
 
 from kingslayer.clusters._kernels.events import Agenda
-from kingslayer.clusters.backends.simulated import files
+from kingslayer.clusters.backends.simulated import files, tcp
 from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.platforms import clock
 
 _CONNECTIONS: Final = "asyncio.start_server and asyncio.open_connection"
 _THREADS: Final = "a task, or asyncio.to_thread with a function that does not wait"
@@ -34,6 +36,7 @@ FORBIDDEN: Final = {
 }
 """Events of sys.audit that would leave the simulation, each with what to use in its place."""
 CLOCKS: Final = [name + unit for name in ("time", "monotonic", "perf_counter", "clock_gettime") for unit in ("", "_ns")]
+_REALTIME: Final = 0  # CLOCK_REALTIME
 COLLECT_EVERY: Final = 50_000
 """New objects from one collection of garbage to the next. Python's default costs a simulation much time."""
 
@@ -101,12 +104,12 @@ def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callabl
 def _clock(name: str, real: Callable[..., Any], of_harness: Callable[[], float] | None) -> Callable[..., float]:
     """Return what replaces a clock of the module `time`. The harness's other threads keep the real one."""
     thread, is_ns = get_ident(), name.endswith("_ns")
-    kind = time.CLOCK_REALTIME if name.startswith("time") else time.CLOCK_MONOTONIC
 
     def read(*number: int) -> float:
         if (process := PROCESS.get()) is None:
             return of_harness() if of_harness and get_ident() == thread else real(*number)
-        shown_s = process.clock.show_s("realtime" if time.CLOCK_REALTIME in (number or (kind,)) else "monotonic")
+        is_realtime = number == (_REALTIME,) if number else name.startswith("time")
+        shown_s = process.clock.show_s("realtime" if is_realtime else "monotonic")
         return round(shown_s * 1e9) if is_ns else shown_s
 
     return read
@@ -142,15 +145,22 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
     of_harness: dict[str, Callable[[], float]] = {
         "monotonic": lambda: loop.time() + zero_s,
         "monotonic_ns": lambda: round((loop.time() + zero_s) * 1e9),
-        "clock_gettime_ns": loop.time_ns,  # the history's clock must not depend on real time
+        clock.FUNCTION: loop.time_ns,  # the history's clock must not depend on real time
         "time": lambda: loop.time() + EPOCH_S,
         "time_ns": lambda: round((loop.time() + EPOCH_S) * 1e9),
     }
     with ExitStack() as stack:
 
         def replace(module: Any, name: str, wrap: Callable[..., Any], *args: Any) -> None:
-            stack.callback(setattr, module, name, getattr(module, name))
-            setattr(module, name, wrap(getattr(module, name), *args))
+            if hasattr(module, name):  # macOS and Windows lack some
+                stack.callback(setattr, module, name, getattr(module, name))
+                setattr(module, name, wrap(getattr(module, name), *args))
+
+        if not hasattr(
+            socket, "TCP_USER_TIMEOUT"
+        ):  # simulated TCP has it, so that a seed means the same run everywhere
+            vars(socket)["TCP_USER_TIMEOUT"] = tcp.USER_TIMEOUT
+            stack.callback(delattr, socket, "TCP_USER_TIMEOUT")
 
         for name in CLOCKS:
             replace(time, name, partial(_clock, name), of_harness.get(name))

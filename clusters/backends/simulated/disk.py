@@ -13,7 +13,7 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.parts import Damaged, PowerCut, WriteTest
-from kingslayer.clusters.agent.files import Folder
+from kingslayer.clusters.agent.folder import Folder
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.backends.simulated.process import Process
 from kingslayer.clusters.backends.simulated.storage import Storage

@@ -27,6 +27,8 @@ class _RawFile(io.FileIO):
     process: Process
 
     def write(self, data: Any) -> int:
+        if "a" in self.mode and self.seekable():
+            self.seek(0, os.SEEK_END)  # Windows does not tell the Storage that the file appends
         return _write(self.process, lambda _, data: io.FileIO.write(self, data), self.fileno(), data)
 
     def truncate(self, size: int | None = None) -> int:
@@ -67,7 +69,7 @@ def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **opti
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
         _require_own(process, "os.open", path)
     descriptor: int = real(path, flags, *args, **options)
-    file = process.files[descriptor] = File(descriptor)
+    file = process.files[descriptor] = File(descriptor, flags)
     process.opened[file] = None
     if flags & os.O_TRUNC:
         process.storage.flush(file)
@@ -123,7 +125,8 @@ def _change_names(process: Process, real: Any, *args: Any, **options: Any) -> No
     if all(value is None for name, value in options.items() if name.endswith("dir_fd")):
         for path in args[:2]:
             _require_own(process, f"os.{real.__name__}", path)
-    real(*args, **options)
+    with process.storage.changing_names():
+        real(*args, **options)
 
 
 def _require_alive(process: Process) -> None:

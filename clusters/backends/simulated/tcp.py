@@ -16,6 +16,7 @@ from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Lin
 from kingslayer.clusters.backends.simulated.process import PROCESS, Process
 
 Address = tuple[str, int]
+USER_TIMEOUT: Final = 18  # TCP_USER_TIMEOUT of Linux
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 
 
@@ -242,7 +243,7 @@ class _Socket:
 
     def setsockopt(self, level: int, option: int, value: int) -> None:
         """Note the limit for unconfirmed data, and ignore all other options."""
-        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT):
+        if (level, option) == (socket.IPPROTO_TCP, USER_TIMEOUT):
             self._end.limit_silence(value / 1000)
 
 

@@ -7,7 +7,6 @@ back under a new name: n2, n2-1, n2-2. The cluster's leader moves the replicas o
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -20,6 +19,7 @@ from kingslayer.clusters.systems.nats.names import HTTP_PORT, REPLICAS_MAX, STRE
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import CHANGE_TIMEOUT_S, POLL_S, erase
 from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.platforms.signals import SIGKILL
 
 OPERATOR: Final = "operator"
 """The name and password of the user who may remove servers."""
@@ -71,7 +71,7 @@ class MemberChanges(ServerSystem):
 
         self._leaving.add(node.name)
         if await node.state() != "dead":
-            await node.signal(signal.SIGKILL)
+            await node.signal(SIGKILL)
         await self._ask_others(node, is_removed, f"{node.name} could not be removed")
         await erase(node)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
@@ -11,6 +10,7 @@ from typing import Any, Final, TypeVar
 from kingslayer.api.errors import ClusterError, OpError
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.platforms.signals import SIGKILL
 
 T = TypeVar("T")
 
@@ -93,7 +93,7 @@ async def names_of(facet: Any, node: Node) -> list[str]:
 async def erase(node: Node, command: Sequence[str] = ()) -> None:
     """Wait until a removed server ends, kill it if it does not, and delete its data: DATA, or by this command."""
     if not await _dies(node):
-        await node.signal(signal.SIGKILL)
+        await node.signal(SIGKILL)
         if not await _dies(node):
             raise ClusterError(f"{node.name}: its server survived SIGKILL", "see what the process is waiting for")
     code, output = await node.run(command or ["rm", "-rf", f"{node.folder}/{DATA}"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import signal
 import time
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
@@ -14,6 +13,7 @@ from kingslayer.api.errors import ClusterError, OpError, UsageError
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_TIMEOUT_S, DATA, POLL_S, erase
 from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.platforms.signals import SIGKILL
 
 T = TypeVar("T")
 
@@ -98,7 +98,7 @@ class MemberChanges(ServerSystem):
         numbers = (await self._ask_others(node, self.ensemble, f"nobody tells whether {node.name} is a member")).numbers
         if node.ip not in numbers:
             numbers[node.ip] = self._new_number(numbers)
-            await node.signal(signal.SIGKILL)
+            await node.signal(SIGKILL)
             await erase(node)
             await node.run(["sh", "-c", 'rm -f "$0"/zoo.cfg*', node.folder])
             await self.configure(node, numbers)

@@ -24,6 +24,7 @@ from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.settings_files import read_json
+from kingslayer.platforms import cpu_count
 
 SHRINK_SHARE: Final = 0.15
 SHRINK_SHARE_MAX: Final = 0.5
@@ -78,7 +79,7 @@ def run_hunt(
     """
     findings, chooser = Findings(read_known(known_file, tell)), Chooser(hunt, place)
     _require_writable(to)
-    place = place._replace(jobs=place.jobs or len(os.sched_getaffinity(0)))
+    place = place._replace(jobs=place.jobs or cpu_count())
     for title, names in (
         ("workloads", chooser.workloads),
         ("scenarios", chooser.scenarios),

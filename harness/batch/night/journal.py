@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import time
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from kingslayer.api.errors import ClusterError, HistoryError, UsageError
 from kingslayer.compat.format_version import decoded, stamped
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.platforms.files import lock
 
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
@@ -97,7 +97,7 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
     try:
         with (folder / RUNS).open("a+b") as file:
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock(file, wait=False)
             except BlockingIOError:
                 raise UsageError(f"another command is using {folder}", "wait, or choose another --store") from None
             (link := folder / LATEST).unlink(missing_ok=True)

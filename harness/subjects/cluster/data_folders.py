@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import signal
 import tarfile
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AsyncExitStack
@@ -15,6 +14,7 @@ from kingslayer.api.nodes import DataFile, Node, assertions_file
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 BLOCK_BYTES: Final = 16 << 10
 """A file counts as at least so large. That limits the number of files, each of which takes a request."""
@@ -31,8 +31,8 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
         try:
             async with AsyncExitStack() as stack:
                 if await node.data_files() and await node.state() == "running":
-                    stack.push_async_callback(node.signal, signal.SIGCONT)
-                    await node.signal(signal.SIGSTOP)
+                    stack.push_async_callback(node.signal, SIGCONT)
+                    await node.signal(SIGSTOP)
                 kept, left_out = _chosen(await node.data_files(), cluster.system.logs)
                 if kept:
                     folder.write(archive, await _packed(node, kept))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import resource
 from typing import Final
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.files import raise_open_files
 
 OTHERS: Final = 100
 """Open files of a run besides the clients' connections: nodes, logs, the history, modules."""
@@ -18,10 +18,9 @@ def allow_open_files(config: RunConfig) -> None:
     Raises:
         ClusterError: the limit is lower than one connection for each client needs.
     """
-    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    limit = raise_open_files()
     needed = OTHERS + config.concurrency // max(1, config.client_processes)
-    if resource.RLIM_INFINITY != limit < needed:
+    if limit is not None and limit < needed:
         message = f"{config.concurrency} clients need about {needed} open files, and this process may open {limit}"
         raise ClusterError(
             message, f"allow more, for example with `ulimit -n {2 * needed}` as root, or use fewer clients"

@@ -26,6 +26,7 @@ from kingslayer.harness.signals.hooks import TookTooLong, is_users, limited
 from kingslayer.harness.subjects.cluster.alarms import last_lines
 from kingslayer.harness.subjects.cluster.cluster import NOT_READY, Cluster
 from kingslayer.history.op import READY, Call
+from kingslayer.platforms import load_average
 
 T = TypeVar("T")
 Ask = Callable[[], Awaitable[str]]
@@ -61,7 +62,7 @@ def load() -> float:
     """Return how many tasks the machine has for each of its processors, on average over the last minute."""
     if isinstance(asyncio.get_running_loop(), SimulatedLoop):
         return 0.0  # virtual time does not feel them, and a seed must replay on any machine
-    return os.getloadavg()[0] / (os.cpu_count() or 1)
+    return load_average() / (os.cpu_count() or 1)
 
 
 async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]) -> None:

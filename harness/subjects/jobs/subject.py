@@ -42,6 +42,7 @@ from kingslayer.history.op import CLIENT, ENDED, Call
 from kingslayer.job import WORKER
 from kingslayer.nemesis.roles import CANCEL, STOP_WORKER
 from kingslayer.options.config import RunConfig, RunRecord
+from kingslayer.platforms.needs import require_linux
 from kingslayer.reports.words import cut
 
 ADDRESS: Final = "{address}"
@@ -75,6 +76,7 @@ class Queue(Subject):
     has_workers = True
 
     def __post_init__(self) -> None:
+        require_linux("a test of a job queue")
         self.test = current_test()
 
     def name(self) -> str:

@@ -49,6 +49,7 @@ from kingslayer.nemesis import family
 from kingslayer.nemesis.roles import CANCEL, KILL_SERVER
 from kingslayer.nemesis.workers import WorkerGroup
 from kingslayer.options.config import RunConfig, RunRecord
+from kingslayer.platforms.needs import require_linux
 
 INTERVAL_MIN_S: Final = 1.0
 RETRY_S: Final = 0.2
@@ -94,6 +95,8 @@ class Library(Subject):
     has_workers = True
 
     def __post_init__(self) -> None:
+        if self.in_processes:
+            require_linux("a worker in a process of its own")
         self.test = current_test()
 
     def new_loop(self) -> asyncio.AbstractEventLoop:

@@ -44,6 +44,7 @@ from kingslayer.history.traffic import Statistics
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis import Nemesis
 from kingslayer.options.config import RunRecord
+from kingslayer.platforms.needs import require_posix
 
 JOURNAL: Final = "messages.jsonl"
 INIT_S: Final = 10.0
@@ -84,6 +85,7 @@ class _Programs(Subject):
     """The nodes of one test as local processes, and the network between them."""
 
     def __init__(self, options: Options) -> None:
+        require_posix("a Maelstrom program")
         self.config = options.config()
         self.schedule = plan_faults(self.config, options.names)
         self._options = options

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Callable
@@ -18,6 +17,7 @@ from kingslayer.clusters.relay.forwarding import LOOPBACK
 from kingslayer.harness.containers import find, processes
 from kingslayer.harness.containers.api import name_of
 from kingslayer.harness.subjects.shared.server import Address, Server
+from kingslayer.platforms.signals import SIGCONT, SIGKILL, SIGSTOP, Signals
 
 START_S: Final = 90.0
 CONNECT_S: Final = 5.0
@@ -97,7 +97,7 @@ class CommandNode(ServerNode):
         return await self._listening()
 
     async def signal(self, number: int) -> None:
-        self._is_hit |= number not in (signal.SIGSTOP, signal.SIGCONT)
+        self._is_hit |= number not in (SIGSTOP, SIGCONT)
         self._daemon.signal(number)
 
     async def state(self) -> str:
@@ -143,12 +143,12 @@ class ContainerNode(ServerNode):
 
     async def signal(self, number: int) -> None:
         """Pause the container, let it go on, or kill it."""
-        if number == signal.SIGCONT:
+        if number == SIGCONT:
             await self._fault.aclose()
-        elif number not in (signal.SIGSTOP, signal.SIGKILL):
-            raise UsageError(f"a container cannot get {signal.Signals(number).name}", "give the server's command")
+        elif number not in (SIGSTOP, SIGKILL):
+            raise UsageError(f"a container cannot get {Signals(number).name}", "give the server's command")
         else:
-            fault = processes.kill if number == signal.SIGKILL else processes.pause
+            fault = processes.kill if number == SIGKILL else processes.pause
             await self._fault.enter_async_context(fault([self._container]))
 
     async def state(self) -> str:

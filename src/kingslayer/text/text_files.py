@@ -18,6 +18,7 @@ from typing import BinaryIO, Final
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.options.limits import EVENT_BYTES_MAX, SETTINGS_BYTES_MAX, size_in_words
+from kingslayer.platforms.files import open_at_once
 
 STANDARD_INPUT: Final = Path("-")
 
@@ -104,8 +105,7 @@ def name_of(path: Path) -> str:
 @contextlib.contextmanager
 def _opened(path: Path) -> Iterator[BinaryIO]:
     if path != STANDARD_INPUT:
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
-            os.set_blocking(file.fileno(), True)  # only opening must not wait: a FIFO may never get a writer
+        with open_at_once(path) as file:
             yield file
     elif sys.stdin is None or sys.stdin.isatty():
         raise _Refused("no pipe or file is connected to it", "give the name of a file")

@@ -78,7 +78,7 @@ def test_other_code_may_take_its_time() -> None:
 
 def test_a_signal_stops_code_that_blocks_the_loop() -> None:
     """The run goes on to its verdict. The handlers of signals are as before."""
-    before = [signal.getsignal(number) for number in (*watchdog.SIGNALS, watchdog.BREAK)]
+    before = [signal.getsignal(number) for number in (*watchdog.STOPPING, watchdog.BREAK)]
     stop = Stop()
 
     async def work() -> str:
@@ -89,7 +89,7 @@ def test_a_signal_stops_code_that_blocks_the_loop() -> None:
         return "verdict"
 
     assert watched(work(), stop) == "verdict"
-    assert [signal.getsignal(number) for number in (*watchdog.SIGNALS, watchdog.BREAK)] == before
+    assert [signal.getsignal(number) for number in (*watchdog.STOPPING, watchdog.BREAK)] == before
 
 
 def test_a_second_signal_cancels_the_run() -> None:

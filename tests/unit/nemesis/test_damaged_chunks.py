@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from kingslayer.clusters.agent.files import CHUNK_BYTES, Folder
+from kingslayer.clusters.agent.folder import CHUNK_BYTES, Folder
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.nemesis.families.damage import DamageParams, choose
 

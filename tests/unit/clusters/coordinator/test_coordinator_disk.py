@@ -311,7 +311,7 @@ def test_a_crash_while_a_snapshot_is_written_loses_nothing(
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     with monkeypatch.context() as patch:
-        patch.setattr(Path, "rename", crash)
+        patch.setattr(Path, "replace", crash)
         with pytest.raises(OSError, match="Input/output error"):
             one.write([Write(Vote(9, 1), [], Snapshot(9, 9, b""))])
     release(one)

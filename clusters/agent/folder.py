@@ -1,0 +1,142 @@
+"""How the files of a dead server are damaged: a bit, a chunk, the end, or the whole of them."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import hashlib
+import os
+from collections.abc import Callable
+from typing import Any
+
+from kingslayer.clusters.agent.processes import Refused
+
+CHUNK_BYTES = 512
+"""A sector: the least that a disk misplaces or loses."""
+
+
+class Folder:
+    """The folder of a node, which may be a simulated one. `path` returns where it is now."""
+
+    def __init__(self, path: Callable[[], str]) -> None:
+        self.path = path
+        self.copies: dict[str, tuple[bytes, int]] = {}  # by path: the content without the zeros at its end, the size
+
+    def copy(self, patterns: list[str]) -> None:
+        """See kingslayer.api.parts.Files."""
+        self.copies = {}
+        for path in self.matching(patterns):
+            with contextlib.suppress(FileNotFoundError):  # the server runs, and has removed it
+                data = content(path)
+                self.copies[path] = data.rstrip(b"\0"), len(data)
+
+    def damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
+        """See kingslayer.api.parts.Files."""
+        paths = self.matching(patterns)
+        if not paths:
+            raise Refused(f"there is no file {' or '.join(patterns)}")
+        path = max(paths, key=os.path.getmtime)
+        before = content(path)
+        if how == "old":
+            at = self.put_copies_back(paths)
+        elif how in ("flip", "truncate"):
+            at = damage(path, before, how, share)
+        else:
+            at = replace_chunk(path, before, self.wrong_content(how, path, before), share)
+        after = content(path) if os.path.exists(path) else b""
+        if after == before:
+            raise Refused(f"the content of {os.path.basename(path)} did not change")
+        return {
+            "file": os.path.relpath(path, self.path()),
+            "at": at,
+            "bytes": [len(before), len(after)],
+            "sha256": [hashlib.sha256(data).hexdigest() for data in (before, after)],
+        }
+
+    def wrong_content(self, how: str, path: str, data: bytes) -> bytes:
+        """Return what a file would hold if each of its chunks were misplaced, zero, or stale."""
+        if how == "misplace":  # each chunk gets its predecessor, and the first one its successor
+            return data[CHUNK_BYTES : 2 * CHUNK_BYTES].ljust(CHUNK_BYTES, b"\0") + data
+        if how == "zero":
+            return b""
+        copies, self.copies = self.copies, {}
+        if not copies:
+            raise Refused("there are no old copies")
+        return copies.get(path, (b"", 0))[0]
+
+    def put_copies_back(self, paths: list[str]) -> int:
+        """Replace files by their old copies; return the position of the change, which is the start."""
+        if not self.copies:
+            raise Refused("there are no old copies")
+        for path in paths:
+            os.unlink(path)
+        for path, (data, size) in self.copies.items():
+            write(path, data.ljust(size, b"\0"))
+        self.copies = {}
+        return 0
+
+    def matching(self, patterns: list[str]) -> list[str]:
+        """Return the paths of the files that these globs match in the node's folder."""
+        return sorted(path for pattern in patterns for path in glob.glob(os.path.join(self.path(), pattern)))
+
+
+def damage(path: str, before: bytes, how: str, share: float) -> int:
+    """Flip a bit of a file, or truncate it; return where.
+
+    Args:
+        path: of the file.
+        before: its content.
+        how: flip or truncate.
+        share: the position, as a share of the content without the zeros at its end.
+    """
+    used = len(before.rstrip(b"\0"))
+    if not used:
+        raise Refused(f"nothing is written in {os.path.basename(path)}")
+    at = min(int(used * share), used - 1)
+    flipped = before[:at] + bytes([before[at] ^ 1 << at % 8]) + before[at + 1 :]
+    write(path, flipped if how == "flip" else before[:at])
+    return at
+
+
+def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:
+    """Give one chunk of a file the wrong content; return where. The size of the file stays.
+
+    Args:
+        path: of the file.
+        before: its content.
+        wrong: the wrong content of all chunks. Zeros follow its end.
+        share: which chunk, as a share of those that are written and would change.
+    """
+    wrong = wrong[: len(before)].ljust(len(before), b"\0")
+    starts = range(0, len(before.rstrip(b"\0")), CHUNK_BYTES)
+    changing = [at for at in starts if before[at : at + CHUNK_BYTES] != wrong[at : at + CHUNK_BYTES]]
+    if not changing:
+        raise Refused(f"no chunk of {os.path.basename(path)} would change")
+    at = changing[min(int(len(changing) * share), len(changing) - 1)]
+    write(path, before[:at] + wrong[at : at + CHUNK_BYTES] + before[at + CHUNK_BYTES :])
+    return at
+
+
+def content(path: str) -> bytes:
+    """Return a file's content."""
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def write(path: str, data: bytes) -> None:
+    """Write and flush a whole file."""
+    with open(path, "wb", buffering=0) as file:
+        file.write(data)
+        os.fsync(file.fileno())
+    flush_names(os.path.dirname(path))
+
+
+def flush_names(folder: str) -> None:
+    """Flush the names of a folder's files."""
+    if os.name != "posix":
+        return  # a simulated node on Windows, which cannot open a folder
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
