@@ -1,30 +1,32 @@
 # Every target first makes what it needs. `make` alone lists the targets.
+# This file must work on macOS, too: with GNU Make 3.81, a POSIX shell and BSD's tools.
 PYTHON ?= python3
 BIN := .venv/bin
 PIP := $(BIN)/python -m pip
+# Without --python, uv installs into the environment that the user has activated.
+UV_INSTALL := $(BIN)/uv pip install --python $(BIN)/python
 PYTEST := $(BIN)/python -m pytest
 MATRIX := $(if $(BACKEND),--backend $(BACKEND)) $(if $(QUICK),--nodes 3 --time-limit 10 --interval 3 --rate 200 --jobs 4,--time-limit 30 --jobs 2)
 PARALLEL := --durations 10 --dist worksteal --numprocesses
-CORES := $(shell nproc)
+CORES := $(shell command -v nproc >/dev/null && nproc || getconf _NPROCESSORS_ONLN)
 # The tests that start no cluster. Some of them wait, so they get more processes than there are cores.
 LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2) --ignore tests/real --ignore tests/soak
 # Each process has one cluster at a time.
 CLUSTERS := $(PARALLEL) 2
+SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
 
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
 unexport PYTHONDONTWRITEBYTECODE
+# With these, pip would install outside of .venv.
+unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 
 .PHONY: help setup demo fetch test local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-# Where etcd cannot be fetched, the demo tests the coordinator, which needs neither packages nor images.
 demo: $(BIN)/kingslayer  ## five real etcd nodes, 30 s of faults, a verdict and a report
-	@if $(BIN)/python -c 'from kingslayer.clusters.systems.etcd.system import Etcd; Etcd().installed' 2>/dev/null; then \
-	system=etcd; else system='coordinator --backend netns'; \
-	echo 'etcd cannot be fetched here. So this demo tests the coordinator, the service that comes with kingslayer.'; fi; set -x; \
-	$(BIN)/kingslayer run $$system --nodes 5 --workload register --nemesis partition,pause,kill --time-limit 30
+	@$(BIN)/python examples/demo.py
 
 setup: .venv/.kernels  ## create .venv for development, with compiled kernels
 	@echo 'Ready. To use the command `kingslayer` in this shell, type:  . $(BIN)/activate'
@@ -32,14 +34,17 @@ setup: .venv/.kernels  ## create .venv for development, with compiled kernels
 # What a run needs. uv takes seconds where pip takes a minute; pip does it where uv cannot. `ensurepip` is a step of its
 # own, because it shows its progress. If it is missing, the second `venv` says which package to install.
 $(BIN)/kingslayer: requirements.lock pyproject.toml
+	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit(sys.argv[1] % sys.version.split()[0])' \
+	'kingslayer needs Python 3.11 or newer, and $(PYTHON) is %s. Name another one: make $(MAKECMDGOALS) PYTHON=python3.12'
 	$(PYTHON) -m venv --without-pip .venv && $(BIN)/python -m ensurepip || $(PYTHON) -m venv .venv
-	$(PIP) install uv && $(BIN)/uv pip install --constraint requirements.lock --editable '.[etcd]' || \
+	$(PIP) install uv && $(UV_INSTALL) --constraint requirements.lock --editable '.[etcd]' || \
 	{ $(PIP) install --requirement requirements.lock && $(PIP) install --no-deps --no-build-isolation --editable .; }
-	@touch $@
+	$@ --version
+	@touch -c $@
 
 # What development needs besides.
 .venv/.stamp: $(BIN)/kingslayer
-	$(BIN)/uv pip install --requirement requirements.lock || $(PIP) install --requirement requirements.lock
+	$(UV_INSTALL) --requirement requirements.lock || $(PIP) install --requirement requirements.lock
 	@touch $@
 
 .venv/.kernels: .venv/.stamp setup.py $(wildcard */_kernels/*.p* src/kingslayer/_kernels/*.p*)
@@ -51,7 +56,7 @@ fetch: .venv/.kernels  ## fetch the servers and build the images that `make test
 
 # The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
 test: .venv/.stamp  ## the gate: lint, types, the manual, and every test that needs no luck (9 minutes on two cores)
-	$(BIN)/python -m tests.same_host $(MAKE) --no-print-directory --jobs 4 --keep-going --output-sync real local lint docs
+	$(BIN)/python -m tests.same_host $(MAKE) --no-print-directory --jobs 4 --keep-going $(SYNC) real local lint docs
 
 local: fetch  ## a part of the gate: the tests that start no cluster
 	$(PYTEST) $(LOCAL)
@@ -114,7 +119,7 @@ fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, 
 	wait $$! && exit $$code
 
 readers: .venv/.kernels  ## fuzz the readers of EDN, CSV and JSON with atheris, each for ten minutes (SECONDS=…)
-	$(BIN)/uv pip install --quiet --python $(BIN)/python --group fuzz
+	$(UV_INSTALL) --quiet --group fuzz
 	for reader in edn csv json; do \
 	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
