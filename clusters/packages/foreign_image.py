@@ -37,7 +37,7 @@ class Image(NamedTuple):
     Attributes:
         id: the engine's, which is a hash of the content.
         folder: its files on this host.
-        entrypoint, command, environment, workdir: ENTRYPOINT, CMD, ENV and WORKDIR of its Dockerfile.
+        entrypoint, command, environment, workdir, volumes: ENTRYPOINT, CMD, ENV, WORKDIR and VOLUME of its Dockerfile.
     """
 
     id: str
@@ -46,6 +46,7 @@ class Image(NamedTuple):
     command: tuple[str, ...]
     environment: Mapping[str, str]
     workdir: str
+    volumes: tuple[str, ...] = ()
 
     def which(self, name: str) -> str | None:
         """Return the path in the image of a program on its PATH, in its working folder or at its top."""
@@ -82,6 +83,7 @@ def unpack_image(name: str) -> Image:
         command=tuple(config.get("Cmd") or ()),
         environment={"PATH": PATH} | dict(each.partition("=")[::2] for each in config.get("Env") or ()),
         workdir=config.get("WorkingDir") or "/",
+        volumes=tuple(config.get("Volumes") or ()),
     )
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
+import shutil
 import signal
+import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,7 +17,9 @@ from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.nodes import Node, Root
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.packages.foreign_image import unpack_image
+from kingslayer.clusters.systems.described.servers import Launch
 from tests.real.web_containers import IMAGE, ensure_image
+from tests.unit.clusters.described.described import NODES, described
 
 pytestmark = pytest.mark.docker
 SHIPPED = "/usr/share/doc/busybox-static/copyright"
@@ -86,6 +91,42 @@ def test_a_server_has_its_volumes_its_files_and_a_name(
     before = (busybox / SHIPPED[1:]).read_bytes()
     on_backend(owns_its_image, busybox, tmp_path / "conf", nodes=1, paths=[busybox, tmp_path / "conf"], parts=())
     assert ((busybox / SHIPPED[1:]).read_bytes(), list((tmp_path / "conf/state").iterdir())) == (before, [])
+
+
+COMPOSE = f"""
+services:
+  prepare: {{image: {IMAGE}, profiles: [cluster]}}
+  db:
+    image: {IMAGE}
+    profiles: [cluster]
+    command: [busybox, test, "=", "=", "="]
+    hostname: one
+    domainname: shop.test
+    extra_hosts: ["backup:192.0.2.7"]
+    volumes: ["data:/data", /anonymous]
+    tmpfs: /run/db
+    depends_on: {{prepare: {{condition: service_completed_successfully}}}}
+volumes: {{data: {{}}}}
+"""
+
+
+async def finds_what_compose_says(backend: Backend, nodes: Sequence[Node], launch: Launch) -> None:
+    names = "grep -cE ' (backup|one.shop.test|shop-db-1|db.shop_default)$' /etc/hosts"
+    script = f"{shlex.join(launch.argv)} && touch /data/a /anonymous/a /run/db/a && {names}"
+    assert await said(nodes[0], launch.root, script) == ["4"]
+
+
+@pytest.mark.netns
+def test_a_service_is_as_under_docker(on_netns: Callable[..., Any], busybox: Path, tmp_path: Path) -> None:
+    """The installed Compose reads the file. The service has a profile, volumes, and several names."""
+    if not shutil.which("docker-compose") and subprocess.run(["docker", "compose"], capture_output=True).returncode:
+        pytest.skip("Docker Compose is not installed")
+    (folder := tmp_path / "shop").mkdir()
+    (folder / "compose.yaml").write_text(COMPOSE)
+    text = '[server]\ncompose = "compose.yaml"\nservices = ["db"]\nready = 1\n[client]\nspeaks = "etcd"'
+    system = described(folder, text)
+    system.nodes = NODES[:1]
+    on_netns(finds_what_compose_says, system._launch(NODES[0]), nodes=1, paths=[busybox], parts=())
 
 
 async def loses_what_it_did_not_flush(backend: Backend, nodes: Sequence[Node], folder: Path) -> None:

@@ -157,7 +157,8 @@ class ImageServers:
         elif argv[0].startswith("-"):
             argv = [*(image.entrypoint or image.command[:1]), *argv]
         hosts = {node.name: node.ip for node in nodes}
-        return Launch(argv, image.environment, Root(str(image.folder), image.workdir, values["name"], hosts))
+        root = Root(str(image.folder), image.workdir, values["name"], hosts, volumes=image.volumes)
+        return Launch(argv, image.environment, root)
 
 
 def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:

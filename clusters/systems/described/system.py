@@ -277,6 +277,8 @@ class DescribedSystem:
                     why, is_late = f"the server ended{await _exit_code(node)}", True
             if is_late:
                 hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
+                if description.server.compose is not None and not description.server.services:
+                    hint = f"if this service is no server, list only the servers under services. Otherwise {hint}"
                 raise ClusterError(f"{description.file}: {node.name}: {why}", hint)
             await asyncio.sleep(POLL_S)
 

@@ -88,7 +88,8 @@ class Program:
         if not (command := self.from_image(image)):
             raise UsageError(f"{what} has no {self.names[0]} on its PATH", "make the server its ENTRYPOINT")
         version = self._version(f"{command[0]} of {what}", _ask_in(what, image.id, (*command, *self.question)))
-        installed = Installed((image.folder,), command, image.environment, Root(str(image.folder), image.workdir))
+        root = Root(str(image.folder), image.workdir, volumes=image.volumes)
+        installed = Installed((image.folder,), command, image.environment, root)
         return Build("image", name, image.id, version, installed)
 
     def from_file(self, path: Path) -> tuple[Installed, Path]:

@@ -173,12 +173,14 @@ class _Client(asyncio.Protocol):
         self._received = bytearray()
         self._waiter: asyncio.Future[Reply] | None = None
         self._bytes_max = 0
+        self._is_head = False
         self._head: _Head | None = None
         self._chunks = bytearray()
 
     def ask(self, request: bytes, bytes_max: int) -> asyncio.Future[Reply]:
         """Send a request. The result is its reply, or a _BadReplyError. After an error, close the connection."""
         self._waiter, self._bytes_max = self._loop.create_future(), bytes_max
+        self._is_head = request.startswith(b"HEAD ")
         if self.transport.is_closing():
             self._fail("the connection is closed")
         else:
@@ -220,7 +222,9 @@ class _Client(asyncio.Protocol):
             self._head = _head(bytes(received[:end]))
             del received[:end]
         status, reason, size, last, headers = self._head
-        if size is None:
+        if self._is_head:  # its headers describe the body that a GET would get
+            body, headers = b"", {"content-length": "0", **headers}
+        elif size is None:
             if not _is_chunked(headers):
                 self._require_bounded(len(received))
                 return None  # the body ends with the connection

@@ -79,7 +79,7 @@ def test_nobody_listens() -> None:
         asyncio.run(http.get("127.0.0.1", 1, "/x", timeout_s=1))
 
 
-def converse(*replies: bytes) -> list[tuple[bytes, int]]:
+def converse(*replies: bytes, method: str = "GET") -> list[tuple[bytes, int]]:
     """Send a request for each reply. Return each body with the number of its connection.
 
     The server sends a reply up to a "|" byte by byte, and the rest at once.
@@ -100,7 +100,7 @@ def converse(*replies: bytes) -> list[tuple[bytes, int]]:
 
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             connection = http.HttpConnection(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
-            found = [((await connection.request("GET", "/")).body, len(writers)) for _ in replies]
+            found = [((await connection.request(method, "/")).body, len(writers)) for _ in replies]
             await connection.close()
         return found
 
@@ -112,6 +112,12 @@ def test_replies_may_arrive_in_any_pieces() -> None:
     chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n\r\n\r\n\r\n1\r\nx\r\n0\r\nA: b\r\n\r\n"
     plain = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nab"
     assert converse(chunked, plain, b"|" + chunked) == [(b"\r\n\r\nx", 1), (b"ab", 1), (b"\r\n\r\nx", 1)]
+
+
+def test_a_reply_to_head_has_no_body() -> None:
+    """It is complete after its headers, whatever they announce, and the connection serves the next request."""
+    headers = (b"Content-Length: 5", b"Transfer-Encoding: chunked", b"Server: db")
+    assert converse(*(b"HTTP/1.1 200 OK\r\n%s\r\n\r\n" % each for each in headers), method="HEAD") == [(b"", 1)] * 3
 
 
 def test_a_reply_that_nobody_asked_for_ends_the_connection() -> None:

@@ -12,16 +12,20 @@ from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.systems.described import compose
 from tests.unit.clusters.described.described import NODES, described
+from tests.wording import gives
 
-IMAGE = Image("sha256:1", Path("/image"), ("entry",), ("usual",), {"PATH": "/bin"}, "/app")
+IMAGE = Image("sha256:1", Path("/image"), ("entry",), ("usual",), {"PATH": "/bin"}, "/app", ("/declared",))
+
+PROJECT = {"name": "shop"}
 
 
 @pytest.fixture
 def launches(tmp_path, monkeypatch):
     """Return a function that takes what Compose prints of some services, and returns how each starts."""
 
-    def of(**services):
-        printed = yaml.safe_dump({"services": {name: {"image": "i"} | each for name, each in services.items()}})
+    def of(top=PROJECT, **services):
+        content = top | {"services": {name: {"image": "i"} | each for name, each in services.items()}}
+        printed = yaml.safe_dump(content).replace("'='", "=")
         monkeypatch.setattr(compose.shutil, "which", str)
         monkeypatch.setattr(compose, "_run", lambda argv, _: subprocess.CompletedProcess(argv, 0, printed, ""))
         monkeypatch.setattr(compose, "unpack_image", lambda _: IMAGE)
@@ -35,8 +39,8 @@ def launches(tmp_path, monkeypatch):
 
 def test_commands_are_those_of_docker(launches):
     """A command replaces the image's, and an entrypoint replaces both."""
-    found = launches(a={}, b={"command": "-x 'a $$b'"}, c={"entrypoint": ["other"]})
-    assert [each.argv for each in found] == [["entry", "usual"], ["entry", "-x", "a $b"], ["other"]]
+    found = launches(a={}, b={"command": "-x 'a $$b'"}, c={"entrypoint": ["test", "="]})
+    assert [each.argv for each in found] == [["entry", "usual"], ["entry", "-x", "a $b"], ["test", "="]]
 
 
 def test_names_and_addresses_lead_to_the_nodes(launches):
@@ -45,8 +49,47 @@ def test_names_and_addresses_lead_to_the_nodes(launches):
         a={"container_name": "one", "environment": {"PEER": "172.20.0.1:7,172.20.0.10", "UNSET": None}},
         b={"networks": {"n": {"aliases": ["two"], "ipv4_address": "172.20.0.1"}, "m": None}},
     )
-    assert a.root.hosts == {"a": "127.0.0.1", "one": "127.0.0.1", "b": "127.0.0.2", "two": "127.0.0.2"}
+    assert [a.root.hosts[name] for name in ("a", "one", "b", "two")] == ["127.0.0.1"] * 2 + ["127.0.0.2"] * 2
     assert a.env == {"PATH": "/bin", "HOSTNAME": "a", "PEER": "127.0.0.2:7,172.20.0.10"}
+
+
+@pytest.mark.parametrize("extra", [["old:10.9.0.2", "v6=[::1]", "out:host-gateway"], {"old": "10.9.0.2", "v6": "::1"}])
+def test_a_service_has_every_name_that_docker_gives_it(extra, launches):
+    """Links and extra hosts count only for the service that has them."""
+    a, b = launches(
+        PROJECT | {"networks": {"back": {"name": "inner"}}},
+        a={"links": ["b:database"], "extra_hosts": extra},
+        b={"hostname": "h", "domainname": "example.org", "networks": {"back": {"ipv4_address": "10.9.0.2"}}},
+    )
+    names = ("h.example.org", "b.inner", "shop-b-1", "shop_b_1", "shop-b-1.inner", "database", "old")
+    assert {a.root.hosts.get(name) for name in names} == {"127.0.0.2"}
+    assert [a.root.hosts.get(name) for name in ("a.shop_default", "v6", "out")] == ["127.0.0.1", "::1", None]
+    assert b.root.hosts.keys().isdisjoint({"database", "old"})
+
+
+def test_the_target_of_every_volume_is_passed_on(launches, tmp_path, caplog):
+    """So are the image's own volumes. Only a folder whose files the server does not get is worth a warning."""
+    (tmp_path / "empty").mkdir()
+    volumes = ["named:/a", "/b", f"{tmp_path}:/c", f"{tmp_path}/empty:/d", {"type": "tmpfs", "target": "/e"}]
+    a, b = launches(a={"volumes": volumes, "tmpfs": "/f:size=1m"}, b={"tmpfs": ["/declared"]})
+    assert (a.root.volumes, a.root.tmpfs) == (["/a", "/b", "/c", "/d", "/declared"], ["/f", "/e"])
+    assert (b.root.volumes, b.root.tmpfs) == ([], ["/declared"])
+    assert [gives(message, "/c", ":ro") for message in caplog.messages] == [True]
+
+
+def test_a_one_shot_service_is_no_node(launches, caplog):
+    """A warning names it. A service that is only awaited to be healthy is a node."""
+    needs = {"init": {"condition": "service_completed_successfully"}, "b": {"condition": "service_healthy"}}
+    found = launches(a={"depends_on": needs, "volumes": ["v:/v"]}, b={}, init={"volumes": ["v:/v"]})
+    assert [each.root.hostname for each in found] == ["a", "b"]
+    assert [gives(message, "init") for message in caplog.messages] == [True]
+
+
+def test_an_inactive_profile_gives_no_node(launches, monkeypatch):
+    """Compose 1, which prints no name of the project, does not leave such services out by itself."""
+    monkeypatch.setenv("COMPOSE_PROFILES", "big")
+    found = launches({}, a={}, b={"profiles": ["big", "all"]}, c={"profiles": ["debug"]})
+    assert [each.root.hostname for each in found] == ["a", "b"]
 
 
 def test_settings_are_mounted_and_data_is_not(launches, tmp_path):
