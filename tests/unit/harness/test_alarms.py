@@ -6,6 +6,8 @@ import signal
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
@@ -90,6 +92,20 @@ def test_a_runtimes_report_of_a_bug_is_an_alarm(kind: str, text: str, before: st
 def test_stack_dumps_and_handled_exceptions_are_no_alarms(text: str) -> None:
     """Correct servers print them after a signal or a broken connection."""
     assert alarms().find(f"{text}\n".encode()) == []
+
+
+MESSAGES = [(kind, text) for kind, texts in ALARMS.items() for text in texts] + [("", text) for text in HARMLESS]
+NOISE = st.binary(max_size=20).map(lambda data: b"info " + data)
+
+
+@given(st.lists(st.sampled_from(MESSAGES) | st.tuples(st.just(""), NOISE), max_size=8), st.sampled_from(["\n", "\r\n"]))
+def test_a_log_has_the_alarms_that_were_put_into_it(messages: list[tuple[str, str | bytes]], ending: str) -> None:
+    """No neighbour hides an alarm, moves it, or makes one of a harmless message."""
+    log, expected = b"", []
+    for kind, text in messages:
+        expected += [(kind, len(log))] if kind else []
+        log += (text.replace("\n", ending).encode() if isinstance(text, str) else text) + ending.encode()
+    assert [(each.pattern, each.at) for each in alarms().find(log)] == expected
 
 
 @pytest.mark.parametrize(
