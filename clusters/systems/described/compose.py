@@ -49,7 +49,7 @@ class _Volume(NamedTuple):
         return path.is_absolute() and (path.is_file() or (self.is_read_only and path.is_dir()))
 
 
-class _Loader(yaml.SafeLoader):
+class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
     """Reads a bare `=` as a string. Compose writes YAML 1.2, and only YAML 1.1 reserves that word."""
 
 
