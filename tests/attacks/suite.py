@@ -20,10 +20,13 @@ from kingslayer.coordinator.bugs import BUGS
 
 MEASURED = Path(__file__).with_suffix(".jsonl")
 JOBS = 2
+OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "two-changes-at-once", "members-not-rolled-back")
+"""No whole run has found these, even with a schedule of its own. They count as missed, and are not tried."""
 ABOUT = """## The suite
 
 A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
 The [scenarios](scenarios.md) were tuned on these bugs, with other seeds. `python -m tests.attacks.suite` measures it.
+It counts [the four bugs that no whole run finds](#coordinator) as missed, without trying them.
 
 """
 
@@ -50,6 +53,8 @@ def measured():
 
 def measure(backend, seed, bug):
     """Run the suite, and return the result."""
+    if bug in OUT_OF_REACH:
+        return {"backend": backend, "seed": seed, "bug": bug, "test": ""}
     plugin = UntilInvalid({each["test"] for each in measured() if each["bug"] == bug})
     with tempfile.TemporaryDirectory() as store:
         given = {"system": "coordinator", "backend": backend, "seed": seed, "option": f"bug={bug}", "store": store}
