@@ -74,8 +74,13 @@ def _on_linux() -> Iterator[Ability]:
     loops = has_disks and os.path.exists("/dev/loop-control") and "loop devices"
     no_loops = "they need loop devices, and Docker or root"
     yield _either("faults power, disk", loops, no_loops, "sudo modprobe loop; then use Docker, or run as root")
-    x86 = platform.machine() == "x86_64" and "x86_64"
-    yield _either("fault clock", x86, f"it is tested on x86_64, not on {platform.machine()}", "use such a machine")
+    from kingslayer.clusters.agent.seccomp import obstacle  # Windows cannot import it
+
+    reason = obstacle()
+    yield _either("crash-point, lag", not reason and "seccomp", reason, "see docs/platforms.md")
+    cpu = platform.machine()
+    unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
+    yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
 
 
 def _sources() -> Iterator[Ability]:

@@ -1,10 +1,13 @@
-"""The parts of clock skews that depend on the processor: machine code, jumps to it, and the layout of registers."""
+"""What clock skews and breakpoints need to know about a CPU: machine code, registers, and system calls."""
 
 from __future__ import annotations
 
+import platform
 import struct
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
+
+from kingslayer.clusters.agent.processes import Refused
 
 
 class Architecture(NamedTuple):
@@ -21,11 +24,21 @@ class Architecture(NamedTuple):
     which: int
     """The offset in `probe` of the clock's number. The function's address follows it."""
     jump: Callable[[int], bytes]
-    """Returns the instructions that jump by a distance in bytes, counted from their start."""
+    """Returns the instruction that jumps by a distance in bytes, counted from its start."""
+    landings: tuple[bytes, ...]
+    """Instructions that must stay at the start of a function. The jump then replaces the second one."""
+    trap: bytes
+    """The instruction of a breakpoint. With `trap_advances`, a thread stops behind it, and otherwise on it."""
+    trap_advances: bool
     registers: int
     """The number of registers in NT_PRSTATUS. `pc` and `sp` are the indexes of program counter and stack pointer."""
     pc: int
     sp: int
+    syscall: bytes
+    """The instruction of a system call. `syscall_number` is the index of the register with the call's number."""
+    syscall_number: int
+    never_wait: frozenset[int]
+    """rt_sigprocmask, rt_sigreturn, getpid, gettimeofday, sigaltstack, gettid, clock_gettime, tgkill, and time."""
     tgkill: int
     """The number of that system call."""
 
@@ -40,7 +53,7 @@ def _jump_x86_64(distance: int) -> bytes:
 
 
 def _jump_aarch64(distance: int) -> bytes:
-    return struct.pack("<II", 0xD503245F, 0x14000000 | distance - 4 >> 2 & 0x3FFFFFF)  # bti c; b
+    return struct.pack("<I", 0x14000000 | distance >> 2 & 0x3FFFFFF)
 
 
 X86_64 = Architecture(
@@ -63,30 +76,53 @@ X86_64 = Architecture(
     ),
     which=0x50,
     jump=_jump_x86_64,
+    landings=(),
+    trap=b"\xcc",
+    trap_advances=True,
     registers=27,
     pc=16,
     sp=19,
+    syscall=b"\x0f\x05",
+    syscall_number=10,
+    never_wait=frozenset((14, 15, 39, 96, 131, 186, 228, 234, 201)),
     tgkill=234,
 )
 AARCH64 = Architecture(
     prefix="__kernel_",
     stubs={"clock_gettime": 0x000, "gettimeofday": 0x0C0},
     code=bytes.fromhex(
-        "ee03002aef0301aa280e80d2010000d400050035df2d0071c8040054495a80522925ce1a29017bd3890000b52a2481524a25"
-        "ce1aea030036e00540a90b4099524b73a7722c008052217c0c9b00040b9b820900102901019143fcdf88640400122519048b"
-        "a500028ba61c40a9aa0840f9bf3903d5440040b97f00046be1feff540a000acb447d079b457d479ba480c4930000048b0000"
-        "06ab00509f9ae10300aa0008cb9a01840b9be00500a900008052c0035fd61f2003d51f2003d51f2003d5ef0300aa281580d2"
-        "010000d4400400352f0400b4090080d2e00540a90b4099524b73a7720c7d8052217c0c9b00040b9b820400102901019143fc"
-        "df88640400122519048ba500028ba61c40a9aa0840f9bf3903d5440040b97f00046be1feff540a000acb447d079b457d479b"
-        "a480c4930000048b000006ab00509f9ae10300aa0008cb9a01840b9b2108cc9ae00500a900008052c0035fd61f2003d51f20"
+        "ff2003d5ee03002aef0301aa280e80d2010000d400050035df2d0071c8040054495a80522925ce1a29017bd3890000b52a24"
+        "81524a25ce1aea030036e00540a90b4099524b73a7722c008052217c0c9b00040b9b620900102901019143fcdf8864040012"
+        "2519048ba500028ba61c40a9aa0840f9bf3903d5440040b97f00046be1feff540a000acb447d079b457d479ba480c4930000"
+        "048b000006ab00509f9ae10300aa0008cb9a01840b9be00500a900008052c0035fd61f2003d51f2003d5ff2003d5ef0300aa"
+        "281580d2010000d4400400352f0400b4090080d2e00540a90b4099524b73a7720c7d8052217c0c9b00040b9b620400102901"
+        "019143fcdf88640400122519048ba500028ba61c40a9aa0840f9bf3903d5440040b97f00046be1feff540a000acb447d079b"
+        "457d479ba480c4930000048b000006ab00509f9ae10300aa0008cb9a01840b9b2108cc9ae00500a900008052c0035fd61f20"
         "03d51f2003d51f2003d51f2003d51f2003d51f2003d51f2003d51f2003d51f2003d5"
     ),
     probe=b"",
     which=0,
     jump=_jump_aarch64,
+    landings=(bytes.fromhex("5f2403d5"), bytes.fromhex("3f2303d5")),  # bti c, paciasp
+    trap=bytes.fromhex("000020d4"),  # brk #0
+    trap_advances=False,
     registers=34,
     pc=32,
     sp=31,
+    syscall=bytes.fromhex("010000d4"),  # svc #0
+    syscall_number=8,
+    never_wait=frozenset((135, 139, 172, 169, 132, 178, 113, 131)),
     tgkill=131,
 )
-"""Not used yet. It was tested on no real machine, and lacks the code by which a thread reads a clock for us."""
+
+
+def own() -> Architecture:
+    """Return the architecture of this machine.
+
+    Raises:
+        Refused: it is neither x86_64 nor aarch64, or this Python is a 32-bit program.
+    """
+    found = {"x86_64": X86_64, "aarch64": AARCH64}.get(platform.machine())
+    if found is None or struct.calcsize("P") != 8:
+        raise Refused(f"this fault needs 64-bit programs on x86_64 or aarch64, and this node is {platform.machine()}")
+    return found

@@ -1,7 +1,8 @@
-"""Breakpoints in a running process on x86_64. The agent itself traces its threads, and its loop reports their stops.
+"""Breakpoints in a running process. The agent itself traces its threads, and its loop reports their stops.
 
-A breakpoint is one byte, so it can be set while threads run. It is removed when the first thread reaches it, so busy
-code is not slowed down. If the agent is killed, the server ends with it, so no breakpoint is left without a tracer.
+A breakpoint is one byte on x86_64 and one aligned word on aarch64, so it can be set while threads run. It is removed
+when the first thread reaches it, so busy code is not slowed down. If the agent is killed, the server ends with it, so
+no breakpoint is left without a tracer.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from kingslayer.clusters.agent.architectures import X86_64
+from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.condition import lines
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.ptrace import (
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
 
 POKE_USER, LISTEN = 6, 0x4208
 FOLLOW_THREADS_AND_EXEC, EVENT_EXEC = 8 | 16, 4
-TRAP = 0xCC
 PAGE_BYTES = 4096
 PAUSE_S = 0.0005
 
@@ -49,10 +49,10 @@ class Breakpoints:
     """
 
     def __init__(self, pid: int, reached: Callable[[int, int], bool]) -> None:
-        self.pid, self.reached = pid, reached
+        self.pid, self.reached, self.cpu = pid, reached, architectures.own()
         self.memory = os.open(f"/proc/{pid}/mem", os.O_RDWR)
         self.wanted: set[int] = set()
-        self.originals: dict[int, int] = {}  # of removed ones, too: a thread may have reached one just before
+        self.originals: dict[int, bytes] = {}  # of removed ones, too: a thread may have reached one just before
         self.attached = False
 
     def attach(self) -> None:
@@ -78,7 +78,7 @@ class Breakpoints:
         """Set breakpoints at these addresses."""
         new = set(places) - self.wanted
         self.wanted |= new
-        self._write(new, lambda place: TRAP)
+        self._write(new, lambda place: self.cpu.trap)
 
     def detach(self, reap: Callable[[], None]) -> None:
         """Take the breakpoints out, and let go of every thread. No thread may stand at one.
@@ -116,11 +116,12 @@ class Breakpoints:
                 ptrace(LISTEN, tid)
             elif event:
                 self.resume(tid)
-            elif number != signal.SIGTRAP or (place := registers_of(tid, X86_64)[X86_64.pc] - 1) not in self.originals:
+            elif number != signal.SIGTRAP or (place := self._trap_of(tid)) not in self.originals:
                 self.resume(tid, number)
             else:
                 self.wanted.discard(place)
-                ptrace(POKE_USER, tid, 8 * X86_64.pc, place)
+                if self.cpu.trap_advances:
+                    ptrace(POKE_USER, tid, 8 * self.cpu.pc, place)
                 self._write([place], self.originals.__getitem__)
                 if not (self.attached and self.reached(place, tid)):
                     self.resume(tid)
@@ -130,15 +131,20 @@ class Breakpoints:
         with contextlib.suppress(ProcessLookupError):
             ptrace(CONT if self.attached else DETACH, tid, 0, number)
 
-    def _write(self, places: Iterable[int], byte: Callable[[int], int]) -> None:
+    def _trap_of(self, tid: int) -> int:
+        """Return the address of the trap at which a thread has stopped."""
+        return int(registers_of(tid, self.cpu)[self.cpu.pc]) - (len(self.cpu.trap) if self.cpu.trap_advances else 0)
+
+    def _write(self, places: Iterable[int], instruction: Callable[[int], bytes]) -> None:
         """Change bytes of the code, page by page: there may be many thousands. The bytes in between stay the same."""
         with contextlib.suppress(ProcessLookupError):
             for _, group in itertools.groupby(sorted(places), lambda place: place // PAGE_BYTES):
-                near = list(group)
-                code = bytearray(peek(self.memory, near[-1] + 1 - near[0], near[0]))
+                near, size = list(group), len(self.cpu.trap)
+                code = bytearray(peek(self.memory, near[-1] + size - near[0], near[0]))
                 for place in near:
-                    self.originals.setdefault(place, code[place - near[0]])
-                    code[place - near[0]] = byte(place)
+                    at = slice(place - near[0], place - near[0] + size)
+                    self.originals.setdefault(place, bytes(code[at]))
+                    code[at] = instruction(place)
                 poke(self.memory, bytes(code), near[0])
 
     def _threads(self) -> set[int]:

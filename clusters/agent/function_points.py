@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import platform
 import re
 from typing import TYPE_CHECKING
 
+from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.breakpoints import Breakpoints
 from kingslayer.clusters.agent.go_functions import Program, programs_of, read_program
 from kingslayer.clusters.agent.points import Points
-from kingslayer.clusters.agent.processes import Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -68,8 +67,7 @@ class FunctionPoints(Points):
 
     def _find(self, pattern: str) -> tuple[int, dict[int, str]] | None:
         """Return the server's first process that runs a Go program, and its matching functions by address."""
-        if platform.machine() != "x86_64":
-            raise Refused(f"points in functions need x86_64, and this node is {platform.machine()}")
+        architectures.own()
         for pid in self.machine.family():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
                 for file, spans in programs_of(pid).items():

@@ -11,8 +11,8 @@ import struct
 from collections import defaultdict
 from typing import NamedTuple
 
-HEADER = re.compile(rb"\xff\xff\xff\0\0\x01\x08")
-"""The table's first bytes on x86_64, but for the very first, which tells its format."""
+HEADER = re.compile(rb"\xff\xff\xff\0\0[\x01\x04]\x08")
+"""The table's first bytes on x86_64 and aarch64, but for the very first, which tells its format."""
 GO_1_2, GO_1_16, GO_1_18, GO_1_20 = 0xFB, 0xFA, 0xF0, 0xF1
 TEXT_WORD = 22  # of runtime.moduledata, whose first word points to the table
 MAIN_PACKAGE = re.compile(rb"\xe6\xd6\x18\xe6path\t((?:(?:github|gitlab)\.com/)?[\w.-]+)[/\n]")

@@ -3,8 +3,9 @@
 //   skewed = real + offset + ((real - anchor) * rate >> 32)     all in ns; rate in units of 2**-32
 //
 // The code works at any address, and uses only the registers x0 to x15, which any function may change, and no stack.
-// The start of each original function becomes `bti c; b`. If the kernel guards its vDSO against stray jumps
-// (CONFIG_ARM64_BTI_KERNEL), a call must lead to a `bti`. Otherwise that does nothing. Direct branches need none.
+// One instruction of each original function becomes a `b`, so no thread can be in the middle of the jump. It is the
+// first one, unless that is `bti c` or `paciasp`: where the kernel guards its vDSO, a call must lead to one of these.
+// `paciasp` signs the return address, and `xpaclri` takes the signature off. Otherwise `xpaclri` does nothing.
 //
 // The instruction cache need not be flushed. The kernel does that for all writes to executable pages through
 // /proc/PID/mem (copy_to_user_page in arch/arm64/mm/flush.c). Its barrier also keeps our writes in order.
@@ -52,6 +53,7 @@
 
         .text
 clock_gettime:                                  // w0: clock, x1: timespec
+        xpaclri
         mov     w14, w0
         mov     x15, x1
         mov     x8, #SYS_CLOCK_GETTIME
@@ -74,6 +76,7 @@ clock_gettime:                                  // w0: clock, x1: timespec
 
         .p2align 4
 gettimeofday:                                   // x0: timeval or null, x1: timezone or null
+        xpaclri
         mov     x15, x0
         mov     x8, #SYS_GETTIMEOFDAY
         svc     #0

@@ -3,7 +3,7 @@
 The threads are not sent SIGSTOP, so the process does not notice it. They go on when the tracing process ends, even if
 that is killed. So all of this happens in a short-lived child of the agent (`in_child`) with one thread.
 
-`Stopped.visit` works on x86_64 only. It is harder on aarch64, for three reasons:
+`Stopped.visit` works on x86_64 only. On aarch64 it would change what the thread does, for three reasons:
 - Only rt_sigreturn can jump back to any place and keep all registers.
 - A system call clears a thread's SVE registers.
 - A stop shows an interrupted system call as if it had not begun (do_signal in arch/arm64/kernel/signal.c). Only the
@@ -24,7 +24,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from kingslayer.clusters.agent.architectures import Architecture
+from kingslayer.clusters.agent.architectures import X86_64, Architecture
 from kingslayer.clusters.agent.processes import LIBC, Refused, die_with
 
 TIMEOUT_S = 5.0
@@ -42,9 +42,6 @@ STEPS_MAX, STOPS_MAX = 2000, 1000
 GETPID, RESTART_SYSCALL = 39, 219
 RESTARTS = {NO_SYSCALL - 511: 0, NO_SYSCALL - 512: 0, NO_SYSCALL - 513: 0, NO_SYSCALL - 515: RESTART_SYSCALL}
 """By the kernel-internal result of an interrupted system call, the number of the call that resumes it; 0 repeats it."""
-NEVER_WAIT = frozenset((14, 15, GETPID, 96, 131, 186, 201, 228, 234))
-"""rt_sigprocmask, rt_sigreturn, getpid, gettimeofday, sigaltstack, gettid, time, clock_gettime and tgkill."""
-SYSCALL_CODE = b"\x0f\x05"
 FLAGS_CODE = re.compile(rb"\x66?[\x40-\x4f]?[\x9c\x9d]")
 """pushf and popf. Go has them where it preempts a goroutine."""
 RED_ZONE_BYTES = 128
@@ -134,6 +131,7 @@ class Stopped:
 
     def __init__(self, pid: int, architecture: Architecture) -> None:
         self.pid, self.architecture = pid, architecture
+        self._is_x86 = architecture.syscall == X86_64.syscall
         self.tids: list[int] = []
         self.signals: set[tuple[int, int]] = set()  # signals that came while a thread ran for us, with its id
         self.memory = os.open(f"/proc/{pid}/mem", os.O_RDWR)
@@ -209,15 +207,16 @@ class Stopped:
                 self._go_on(tid, SINGLESTEP, signal.SIGTRAP)
 
     def _touches_flags(self, tid: int) -> bool:
-        return bool(FLAGS_CODE.match(os.pread(self.memory, 3, self.registers(tid)[self.architecture.pc])))
+        code = os.pread(self.memory, 3, self.registers(tid)[self.architecture.pc])
+        return self._is_x86 and bool(FLAGS_CODE.match(code))
 
     def _may_wait(self, tid: int) -> bool:
         """Return whether the thread's next step begins or resumes a system call that may wait."""
-        registers = self.registers(tid)
-        if registers[ORIG_RAX] != NO_SYSCALL and registers[RAX] in RESTARTS:
+        registers, cpu = self.registers(tid), self.architecture
+        if self._is_x86 and registers[ORIG_RAX] != NO_SYSCALL and registers[RAX] in RESTARTS:
             return True
-        is_call = os.pread(self.memory, len(SYSCALL_CODE), registers[self.architecture.pc]) == SYSCALL_CODE
-        return is_call and registers[RAX] not in NEVER_WAIT
+        is_call = os.pread(self.memory, len(cpu.syscall), registers[cpu.pc]) == cpu.syscall
+        return is_call and registers[cpu.syscall_number] not in cpu.never_wait
 
     def visit(self, code: bytes, place: int, marker: int) -> tuple[int, bytes]:
         """Let one of the threads run other code until it makes a certain system call.
@@ -238,7 +237,7 @@ class Stopped:
         work = type(before)(*before)
         if before[ORIG_RAX] != NO_SYSCALL and before[RAX] in RESTARTS:  # as the kernel would resume it
             work[RAX] = RESTARTS[before[RAX]] or before[ORIG_RAX]
-            work[pc] -= len(SYSCALL_CODE)
+            work[pc] -= len(X86_64.syscall)
         work[ORIG_RAX] = NO_SYSCALL
         work[sp] -= RED_ZONE_BYTES + 8
         back, work[pc] = work[pc], place

@@ -14,13 +14,13 @@ patch, even if the agent that made it was killed.
 from __future__ import annotations
 
 import os
-import platform
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from kingslayer.clusters.agent.architectures import X86_64, Architecture
+from kingslayer.clusters.agent import architectures
+from kingslayer.clusters.agent.architectures import Architecture
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.ptrace import GETPID, Stopped, peek, poke
 
@@ -79,15 +79,11 @@ class Image:
         Raises:
             Refused: clocks cannot be skewed on this machine, or see Image.
         """
-        if platform.machine() != "x86_64" or struct.calcsize("P") != 8:
-            raise Refused(
-                "clocks can be skewed on x86_64 only (the code for aarch64 has not been tested on a real machine), "
-                f"and this node is {platform.machine()}"
-            )
+        architecture = architectures.own()
         with open("/proc/self/mem", "rb") as memory:
             start, end = mapping("self")
             memory.seek(start)
-            return cls(X86_64, memory.read(end - start))
+            return cls(architecture, memory.read(end - start))
 
     def skewed(self) -> bytes:
         """Return the image with our patch, without a skew."""
@@ -99,7 +95,11 @@ class Image:
 
     def jumps(self) -> list[tuple[int, int]]:
         """Return the places of the jumps to our code, as (start, end)."""
-        return [(entry, entry + self.architecture.jump_bytes) for entry in self.entries.values()]
+        starts = (entry + self._landing_bytes(entry) for entry in self.entries.values())
+        return [(start, start + self.architecture.jump_bytes) for start in starts]
+
+    def _landing_bytes(self, entry: int) -> int:
+        return next((len(each) for each in self.architecture.landings if self.original.startswith(each, entry)), 0)
 
     def holds_patch(self, image: bytes) -> bool:
         """Return whether an image has our whole patch, in this version, with any skew."""
@@ -157,6 +157,17 @@ def mapping(pid: int | str) -> tuple[int, int]:
                 start, _, end = line.partition(" ")[0].partition("-")
                 return int(start, 16), int(end, 16)
     raise ProcessLookupError(3, "it has ended, or has no vDSO")
+
+
+def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
+    """Read each clock by its number, and again if the reading took long."""
+    read = {}
+    for name, number in CLOCKS.items():
+        tries = [look(number)]
+        while tries[-1][2] - tries[-1][1] > SHARP_NS and len(tries) < LOOKS_MAX:
+            tries.append(look(number))
+        read[name] = min(tries, key=lambda each: each[2] - each[1])
+    return read
 
 
 class Target:
@@ -231,19 +242,34 @@ class Target:
         self._replace(self.image.original, [code], [code])
 
     def clocks(self) -> dict[str, tuple[int, int, int]]:
-        """Let one of the process's own threads read each clock. Must be called in `ptrace.in_child`.
+        """Read each clock through the process's vDSO. Must be called in `ptrace.in_child`.
+
+        On x86_64, one of its own threads does that. On aarch64, we run a copy of its vDSO; ptrace.py says why.
 
         Returns:
             By clock: its time, and our time just before and after the reading, in ns.
         """
-        read = {}
+        if not self.image.architecture.probe:
+            return _sharpest(self._look_in_copy)
         with Stopped(self.pid, self.image.architecture) as stopped:
-            for name, number in CLOCKS.items():
-                tries = [self._look(stopped, number)]
-                while tries[-1][2] - tries[-1][1] > SHARP_NS and len(tries) < LOOKS_MAX:
-                    tries.append(self._look(stopped, number))
-                read[name] = min(tries, key=lambda look: look[2] - look[1])
-        return read
+            return _sharpest(lambda number: self._look(stopped, number))
+
+    def _look_in_copy(self, number: int) -> tuple[int, int, int]:
+        theirs, (start, _) = self.read(), mapping("self")
+        self._require_known(theirs)
+        with open("/proc/self/mem", "r+b", buffering=0) as memory:
+            before = time.clock_gettime_ns(number)
+            poke(memory.fileno(), theirs, start)
+            told = time.clock_gettime_ns(number)
+            poke(memory.fileno(), self.image.original, start)
+            return told, before, time.clock_gettime_ns(number)
+
+    def _require_known(self, image: bytes) -> None:
+        if not self.image.known(image):
+            raise Refused(
+                f"process {self.pid} does not have this kernel's own 64-bit vDSO: it is a 32-bit program, "
+                "or another tool has changed it"
+            )
 
     def _look(self, stopped: Stopped, number: int) -> tuple[int, int, int]:
         slots = struct.pack("<QQ", number, self.start + self.image.entries["clock_gettime"])
@@ -280,11 +306,7 @@ class Target:
 
         for left in reversed(range(TRIES)):
             with Stopped(self.pid, self.image.architecture) as stopped:
-                if not self.image.known(peek(stopped.memory, self.size, self.start)):
-                    raise Refused(
-                        f"process {self.pid} does not have this kernel's own 64-bit vDSO: it is a 32-bit program, "
-                        "or another tool has changed it"
-                    )
+                self._require_known(peek(stopped.memory, self.size, self.start))
 
                 def is_out(tid: int, stopped: Stopped = stopped) -> bool:
                     return not any(map(in_the_way, stopped.places(tid, self.start, self.start + self.size)))

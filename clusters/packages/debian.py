@@ -107,11 +107,13 @@ class Packages(NamedTuple):
         suite: such as "bookworm".
         names: of the packages.
         etc: the host's apt configuration.
+        architecture: Debian's name of another CPU than the host's, such as "arm64".
     """
 
     suite: str
     names: Sequence[str]
     etc: Path = Path("/etc/apt")
+    architecture: str = ""
 
     def __str__(self) -> str:
         return f"Debian package {self.names[0]} of {self.suite}"
@@ -195,6 +197,8 @@ class Packages(NamedTuple):
             "Acquire::http::Timeout": CONNECT_TIMEOUT_S,
             "Acquire::https::Timeout": CONNECT_TIMEOUT_S,
         }
+        if self.architecture:
+            settings |= dict.fromkeys(("APT::Architecture", "APT::Architectures"), self.architecture)
         host = run(self, [*prefix, "apt-config", "dump", "--no-empty"], cwd=folder).splitlines()
         lines = [line for line in host if line.startswith("Acquire::") and "::IndexTargets" not in line]
         lines += [f'{name} "{value}";' for name, value in settings.items()]

@@ -34,7 +34,7 @@ DAY_S: Final = 86_400.0
 TOLERANCE_NS: Final = 2_000_000
 """By how much a reading may differ from the plan, beyond its own error."""
 
-HINT = "the node may not trace its server (CAP_SYS_PTRACE), or it is not x86_64: see docs/nemeses.md"
+HINT = "the node may not trace its server (CAP_SYS_PTRACE), or its CPU is not supported: see docs/nemeses.md"
 WARNING = (
     "CLOCK_MONOTONIC is skewed. The kernel still waits by the real clock, so programs that wait until a certain time "
     "(Java, Python) may hang or spin"

@@ -16,7 +16,7 @@ from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.vdso import Image
 from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="clocks are skewed on x86_64 only")
+pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
 Start = Callable[[list[str]], Server]
 
 PERL = """
@@ -142,6 +142,6 @@ def test_what_cannot_be_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
             clock.do_skew(programme, clocks)
     with pytest.raises(Refused, match="its drift is"):
         clock.do_skew([(1, 0, -1)], ["realtime"])
-    monkeypatch.setattr(platform, "machine", lambda: "aarch64")
-    with pytest.raises(Refused, match=r"x86_64 only.*node .*aarch64"):
+    monkeypatch.setattr(platform, "machine", lambda: "riscv64")
+    with pytest.raises(Refused, match=r"x86_64.*node .*riscv64"):
         clock.do_skew([(1, 1, 0)], ["realtime"])

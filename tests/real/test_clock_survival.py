@@ -22,7 +22,7 @@ from kingslayer.clusters.agent.vdso import Image, Skew, Target
 from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_bytes, near
 from tests.real.waiting import until_now
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="clocks are skewed on x86_64 only")
+pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
 Start = Callable[[list[str]], Server]
 
 CYCLES = int(os.environ.get("KINGSLAYER_SKEW_CYCLES", "50"))

@@ -25,7 +25,7 @@ from tests.real.outside import as_root
 from tests.real.servers import Servers
 from tests.real.waiting import until
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="clocks are skewed on x86_64 only")
+pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
 Run = Callable[..., Any]
 
 HOUR_NS = 3600 * 10**9

@@ -14,7 +14,7 @@ STEPS = [{"kind": "clock", "start_s": start_s, "stop_s": start_s + 2.5, "params"
 
 pytestmark = [
     pytest.mark.netns,
-    pytest.mark.skipif(platform.machine() != "x86_64", reason="clocks are skewed on x86_64 only"),
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this"),
 ]
 
 
