@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import fcntl
 import os
 import platform
@@ -17,15 +18,15 @@ import selectors
 import signal
 import socket
 import struct
+import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.connections import Connections
 from kingslayer.clusters.agent.processes import LIBC, Refused, linux_version
-from kingslayer.clusters.agent.rights import spawn
+from kingslayer.clusters.agent.rights import PR_SET_NO_NEW_PRIVS, spawn
 
 if TYPE_CHECKING:
-    import subprocess
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
 MACHINES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
@@ -60,6 +61,14 @@ CONDITIONS = {
 }
 """The calls that are reported only if an argument passes a test: the argument's index, the test, and its operand."""
 LOOK_S = 0.1
+PR_GET_SECCOMP = 21
+PARTS = ("file_points", "flush_delay")
+"""The parts of a node that need this file."""
+NO_NOTIFICATION = "this kernel cannot hold system calls, which takes seccomp's user notification (Linux 5.5)"
+LISTENER_TAKEN = (
+    "system calls cannot be held, because another program has the one seccomp listener that Linux allows; "
+    "on WSL 2, set networkingMode=nat in .wslconfig"
+)
 
 
 class Call:
@@ -88,12 +97,12 @@ class Seccomp:
         selector: the agent's.
 
     Raises:
-        Refused: this kernel cannot do it.
+        Refused: see `obstacle`.
     """
 
     def __init__(self, selector: selectors.BaseSelector) -> None:
-        if not is_possible():
-            raise Refused("this kernel cannot hold system calls, which takes seccomp's user notification (Linux 5.5)")
+        if reason := obstacle():
+            raise Refused(reason)
         self.selector = selector
         self.listeners: dict[tuple[int, int], Listener] = {}  # by what poll says when it has a call
         self.names: dict[int, str] = {}
@@ -208,12 +217,34 @@ def meanwhile(function: Callable[[], None]) -> Iterator[None]:
         signal.signal(signal.SIGALRM, before)
 
 
-def is_possible() -> bool:
-    """Return whether this kernel can ask the agent about system calls, and let them go on."""
-    if platform.machine() not in MACHINES or linux_version() < LINUX_MIN:
-        return False
+def obstacle() -> str:
+    """Return why the agent cannot hold system calls of this process's descendants; empty if it can."""
     sizes = ctypes.create_string_buffer(6)
-    return not seccomp(GET_NOTIF_SIZES, 0, sizes) and sizes.raw == struct.pack("HHH", CALL.size, ANSWER.size, 64)
+    if platform.machine() not in MACHINES or linux_version() < LINUX_MIN or seccomp(GET_NOTIF_SIZES, 0, sizes):
+        return NO_NOTIFICATION
+    if sizes.raw != struct.pack("HHH", CALL.size, ANSWER.size, 64):
+        return NO_NOTIFICATION
+    return LISTENER_TAKEN if LIBC.prctl(PR_GET_SECCOMP, 0, 0, 0, 0) and _has_listener() else ""
+
+
+def lacks() -> dict[str, str]:
+    """Return the parts that nodes below this process cannot have, each with the reason."""
+    return dict.fromkeys(PARTS, reason) if (reason := obstacle()) else {}
+
+
+def _has_listener() -> bool:
+    """Return whether an inherited filter has a listener. Only an attempt to install another one shows that."""
+
+    def attempt() -> None:
+        try:
+            LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+            ours, _theirs = socket.socketpair()
+            install_filter({}, ours)
+        except OSError as error:
+            os._exit(error.errno == errno.EBUSY)
+        os._exit(0)
+
+    return subprocess.call(["/bin/true"], preexec_fn=attempt) == 1
 
 
 def number_of(name: str) -> int | None:

@@ -8,6 +8,7 @@ data. Only the network may stay behind, until the next run removes it (leftovers
 from __future__ import annotations
 
 import asyncio
+import platform
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Node, Unavailable
+from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.backends import engine, engine_runs, leftovers, subnets
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.agent_connection import AgentConnection, AgentGone
@@ -53,6 +55,8 @@ class DockerBackend(RemoteBackend):
     def __init__(self, run_id: str) -> None:
         super().__init__()
         self.run_id = run_id
+        if "microsoft" in platform.release():  # on WSL 2, the engine inherits the same filters as this process
+            self.lacks = seccomp.lacks()
         self._network = f"kingslayer-{run_id}"
         self._run: ActiveRun | None = None
         self._begun: set[asyncio.Future[Any]] = set()

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Node, Unavailable
+from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.backends import leftovers, namespaces, subnets
 from kingslayer.clusters.backends.active_runs import ActiveRun
 from kingslayer.clusters.backends.agent_connection import AgentConnection
@@ -43,7 +44,7 @@ class NetnsBackend(RemoteBackend):
     def __init__(self, run_id: str) -> None:
         super().__init__()
         self.run_id = run_id
-        self.lacks = {} if namespaces.has_loop_devices() else {"disk": NO_DISK}
+        self.lacks = seccomp.lacks() | ({} if namespaces.has_loop_devices() else {"disk": NO_DISK})
         self._bridge = f"kl{run_id[:8]}"
         self._run: ActiveRun | None = None
 
@@ -83,7 +84,7 @@ class NetnsBackend(RemoteBackend):
                 "this process has not entered its network namespace", "call enter() before the event loop"
             )
         check_cluster(names, paths)
-        if "disk" in parts and self.lacks:
+        if "disk" in parts and "disk" in self.lacks:
             raise ClusterError(f"nodes cannot have disks of their own: {NO_DISK}", "run as root, or use Docker")
         leftovers.sweep_files()
         self._run = ActiveRun(self.run_id)
