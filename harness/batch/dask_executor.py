@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, UsageError, describe
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome, latest_files
-from kingslayer.harness.run import store as files
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -115,7 +114,8 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
     config = msgspec.json.decode(encoded, type=RunConfig)
     with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
         if config.schedule:
-            config = replace(config, schedule=str(RunFolder(Path(place)).write(files.SCHEDULE, faults)))
+            name = f"faults{Path(config.schedule).suffix}"
+            config = replace(config, schedule=str(RunFolder(Path(place)).write(name, faults)))
         elif faults:
             config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
         with closing(LocalExecutor(Path(place), 1)) as executor:

@@ -7,6 +7,7 @@ The nemesis looks them up. So a stored schedule hits the same roles again, which
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -16,9 +17,8 @@ from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.schedule.language import fixed_steps
-from kingslayer.nemesis.schedule.overlap import check_count
-from kingslayer.nemesis.schedule.plan import plan
-from kingslayer.options.config import Schedule, Step
+from kingslayer.nemesis.schedule.plan import plan, repeated
+from kingslayer.options.config import Schedule
 from kingslayer.options.limits import RUN_S_MAX
 
 NODES_MIN: Final = 3
@@ -58,21 +58,8 @@ def plan_scenario(
     if number := next((at for at, each in enumerate(scenario.faults, 1) if each.when and each.until is None), 0):
         raise UsageError(f"{name}: [[fault]] {number}: in a scenario, `when` needs `until`", HINT)
     tables = [_in_seconds(each, nodes, failover_s) for each in scenario.faults]
-    steps: list[Step] = []
-    episode, start_s = 1, LEAD_S
-    while True:
-        faults = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
-        length_s = max(step.stop_s for step in faults)
-        if episode > 1 and start_s + length_s > time_limit_s:
-            return plan((), steps, nodes, random)
-        steps += (
-            replace(
-                each, episode=episode, start_s=round(start_s + each.start_s, 3), stop_s=round(start_s + each.stop_s, 3)
-            )
-            for each in faults
-        )
-        check_count(len(steps))
-        episode, start_s = episode + 1, start_s + length_s + scenario.facts.rest * failover_s
+    episode = partial(fixed_steps, name, tables, nodes, RUN_S_MAX, random)
+    return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s), nodes, random)
 
 
 def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -> ScenarioFault:

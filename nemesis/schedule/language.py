@@ -1,4 +1,4 @@
-"""The schedule language: a TOML file with phases, each with a mix of faults, and with single faults.
+"""The schedule language: a TOML file with phases that each have a mix of faults, single faults, or one episode.
 
 docs/how-to-schedule.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like any
 other.
@@ -7,9 +7,10 @@ other.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Final, get_args
+from typing import Annotated, Any, Final, get_args
 
 import msgspec
 
@@ -17,9 +18,10 @@ from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import check
 from kingslayer.nemesis.schedule.overlap import check_count, first_conflict
-from kingslayer.nemesis.schedule.plan import Phase, plan
+from kingslayer.nemesis.schedule.plan import Phase, plan, repeated
 from kingslayer.nemesis.targets import MOMENT, Target, TargetParams, pick_nodes, sizes
 from kingslayer.options.config import Schedule, Step, When
+from kingslayer.options.limits import RUN_S_MAX
 from kingslayer.options.settings_files import read_toml
 
 SUFFIX: Final = ".toml"
@@ -57,11 +59,19 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
     params: dict[str, Any] = {}
 
 
+class _Episode(_Table, frozen=True):
+    """The table [episode], which repeats the tables [[fault]]."""
+
+    first: Annotated[float, msgspec.Meta(ge=0, le=RUN_S_MAX)] = 2.0
+    rest: Annotated[float, msgspec.Meta(ge=0, le=RUN_S_MAX)] = 2.0
+
+
 class _File(_Table, frozen=True):
     """The whole file."""
 
     phase: list[_Phase] = []
     fault: list[FaultTable] = []
+    episode: _Episode | None = None
 
 
 def read(
@@ -81,8 +91,37 @@ def read(
         UsageError: the file cannot be read, or is wrong. The message names the file, the table and the key.
     """
     tables = _parsed(path)
-    fixed = fixed_steps(path, tables.fault, nodes, time_limit_s, random)
+    fixed = _fixed(path, tables, nodes, time_limit_s, time_limit_s, random)
     return plan(_phases(path, tables.phase, time_limit_s, interval_s, every, nodes), fixed, nodes, random)
+
+
+def read_exact(path: Path, nodes: Sequence[str], time_limit_s: float, random: Random) -> Schedule:
+    """Read a file in place of a schedule.json. It has no phases, maybe no fault, and may outlast the time limit.
+
+    It takes and raises what `read` does.
+    """
+    tables = read_toml(path, _File, HINT)
+    if tables.phase:
+        raise UsageError(f"{path}: --schedule takes no [[phase]]", "give this file to --nemesis")
+    return plan((), _fixed(path, tables, nodes, time_limit_s, RUN_S_MAX, random), nodes, random)
+
+
+def _fixed(
+    path: Path, tables: _File, nodes: Sequence[str], time_limit_s: float, latest_s: float, random: Random
+) -> list[Step]:
+    """Return the steps of the tables [[fault]], once or in episodes. No fault may end after `latest_s`."""
+    if (episode := tables.episode) is None:
+        return fixed_steps(path, tables.fault, nodes, latest_s, random)
+    if tables.phase or not tables.fault:
+        raise UsageError(f"{path}: [episode] needs a [[fault]], and allows no [[phase]]", HINT)
+    if number := next((at for at, each in enumerate(tables.fault, 1) if each.when and each.until is None), 0):
+        raise UsageError(f"{path}: [[fault]] {number}: in an episode, `when` needs `until`", HINT)
+    faults = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
+    steps = repeated(faults, episode.first, episode.rest, time_limit_s - episode.rest)
+    if (end_s := max(step.stop_s for step in steps)) > latest_s:
+        message = f"{path}: the first episode ends at {end_s:g} s, but the run at {time_limit_s:g} s"
+        raise UsageError(message, "give a longer --time-limit")
+    return steps
 
 
 def fixed_steps(
@@ -164,14 +203,14 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
             raise UsageError("it has both `at` and `when`", "give only one of them")
         after_s = table.delay_ms / 1000 + table.lasts
         start_s = 0.0 if table.start is None else table.start
-        stop_s = time_limit_s if table.until is None else table.until + after_s
+        stop_s = time_limit_s if table.until is None else round(table.until + after_s, 9)
         when = When(moment=table.when, pattern=table.pattern, delay_ms=table.delay_ms, lasts_s=table.lasts)
     else:
         if table.at is None:
             raise UsageError("it has neither `at` nor `when`", "give a time or a moment at which the fault begins")
         if table.pattern or table.delay_ms or table.start is not None or table.until is not None:
             raise UsageError("pattern, delay_ms, from and until need a moment", "add `when`, or remove them")
-        start_s, stop_s, when = table.at, table.at + table.lasts, None
+        start_s, stop_s, when = table.at, round(table.at + table.lasts, 9), None
     if stop_s > time_limit_s:
         message = f"it may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit, or begin the fault earlier")

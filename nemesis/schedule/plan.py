@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
@@ -77,6 +77,32 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
         steps += _Planner(phase, held, nodes, random).steps()
     steps.sort(key=lambda step: step.start_s)
     return Schedule(tuple(msgspec.structs.replace(step, fault=number) for number, step in enumerate(steps)))
+
+
+def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: float, end_s: float) -> list[Step]:
+    """Return the steps of as many episodes as end by `end_s`, but of at least one.
+
+    Args:
+        episode: returns the faults of the next episode, with times from its start.
+        start_s: of the first episode.
+        rest_s: the time from the last heal of an episode to the start of the next one.
+        end_s: the latest end of an episode.
+
+    Raises:
+        UsageError: there are too many faults.
+    """
+    steps: list[Step] = []
+    number = 1
+    while True:
+        faults = episode()
+        length_s = max(step.stop_s for step in faults)
+        if steps and round(start_s + length_s - end_s, 6) > 0:
+            return steps
+        for each in faults:
+            times = {"start_s": round(start_s + each.start_s, 3), "stop_s": round(start_s + each.stop_s, 3)}
+            steps.append(msgspec.structs.replace(each, episode=number, **times))
+        check_count(len(steps))
+        number, start_s = number + 1, start_s + length_s + rest_s
 
 
 def _slots(phase: Phase) -> float:

@@ -132,9 +132,9 @@ def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
 
 def _planned(config: RunConfig, missing: Collection[str], style: Style, failover_s: float) -> Schedule:
     nodes = style.nodes or config.node_names()
-    if config.schedule:
-        return _loaded(Path(config.schedule), nodes, style.families)
     random = Random(style.stream.format(config.seed))  # noqa: S311 - reproducible, not secret
+    if config.schedule:
+        return _loaded(config, nodes, style.families, random)
     if scenario := scenario_in(config.nemesis):
         return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
     missing = {
@@ -153,8 +153,10 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
     return _dealt(config, expand(config.nemesis, missing), nodes, style, random)
 
 
-def _loaded(path: Path, nodes: Sequence[str], families: Collection[str] | None) -> Schedule:
-    schedule = file.load(path, nodes)
+def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] | None, random: Random) -> Schedule:
+    path = Path(config.schedule)
+    is_toml = path.suffix == language.SUFFIX
+    schedule = language.read_exact(path, nodes, config.time_limit_s, random) if is_toml else file.load(path, nodes)
     for step in schedule.steps if families is not None else ():
         if step.when or step.kind not in (families or ()):
             why = "only a cluster has moments" if step.when else f"this run has no {step.kind} among its faults"

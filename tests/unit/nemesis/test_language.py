@@ -9,7 +9,8 @@ import pytest
 
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.schedule.language import read
-from kingslayer.options.config import Schedule, When
+from kingslayer.nemesis.schedule.run_plan import plan_run
+from kingslayer.options.config import RunConfig, Schedule, When
 
 NODES = ["n1", "n2", "n3"]
 EVERY = ["partition", "pause", "kill"]
@@ -172,3 +173,43 @@ def test_a_change_of_members_may_share_the_links(tmp_path: Path, wording) -> Non
     for wrong in (("membership", '"servers"'), ("damage", '"links"')):
         with pytest.raises(UsageError, match="shares"):
             planned(tmp_path, change % wrong)
+
+
+EPISODE = """
+[episode]
+first = 1
+rest = 2
+
+[[fault]]
+kind = "pause"
+at = 0
+lasts = 3
+params = { target = "one", nodes = ["n1"] }
+"""
+
+
+@pytest.mark.parametrize(("limit_s", "starts"), [(4, [1]), (15.9, [1, 6]), (16, [1, 6, 11])])
+def test_an_episode_comes_as_often_as_it_fits(limit_s, starts, tmp_path):
+    """The rest after the last one must fit too, unless it is the only one. --nemesis and --schedule agree."""
+    (path := tmp_path / "faults.toml").write_text(EPISODE)
+    for given in ({"nemesis": (str(path),)}, {"schedule": str(path)}):
+        steps = plan_run(RunConfig(system="memory", time_limit_s=limit_s, **given)).steps
+        assert [(each.episode, each.start_s) for each in steps] == list(enumerate(starts, 1))
+
+
+@pytest.mark.parametrize(
+    ("text", "limit_s", "option"),
+    [
+        (EPISODE, 3, "nemesis"),
+        (EPISODE + "[[phase]]", 60, "nemesis"),
+        (EPISODE.replace("at = 0", 'when = "election"'), 60, "nemesis"),
+        (EPISODE.replace("rest = 2", "rest = -3"), 60, "nemesis"),
+        ("[episode]", 60, "schedule"),
+        ("[[phase]]", 60, "schedule"),
+    ],
+)
+def test_a_wrong_episode_is_refused(text, limit_s, option, tmp_path):
+    """The message names the file."""
+    (path := tmp_path / "faults.toml").write_text(text)
+    with pytest.raises(UsageError, match=r"faults\.toml"):
+        plan_run(RunConfig(system="memory", time_limit_s=limit_s, **{option: str(path)}))

@@ -1,0 +1,45 @@
+"""Writes steps in the schedule language, so that people can read and edit them. language.py reads them again."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from kingslayer.nemesis.schedule.file import latest_s
+from kingslayer.options.config import Step
+from kingslayer.text.quoting import toml_string
+
+
+def fault_table(step: Step) -> str:
+    """Return the table [[fault]] of a step."""
+    keys: dict[str, Any] = {"kind": step.kind}
+    if when := step.when:
+        keys |= {"when": when.moment, "pattern": when.pattern or None, "delay_ms": when.delay_ms or None}
+        keys |= {"from": step.start_s, "until": round(latest_s(step), 6), "lasts": when.lasts_s}
+    else:
+        keys |= {"at": step.start_s, "lasts": round(step.stop_s - step.start_s, 6)}
+    return table("[[fault]]", keys | {"episode": step.episode or None, "params": step.params or None})
+
+
+def table(head: str, keys: Mapping[str, Any]) -> str:
+    """Return a table of TOML. Keys whose value is None are left out."""
+    return "".join(f"{line}\n" for line in (head, *_pairs(keys)))
+
+
+def _pairs(keys: Mapping[str, Any]) -> list[str]:
+    return [
+        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else toml_string(key)} = {_value(item)}"
+        for key, item in keys.items()
+        if item is not None
+    ]
+
+
+def _value(item: Any) -> str:
+    if isinstance(item, str):
+        return toml_string(item)
+    if isinstance(item, Mapping):
+        return f"{{ {', '.join(_pairs(item))} }}"
+    if isinstance(item, list | tuple):
+        return f"[{', '.join(map(_value, item))}]"
+    return repr(item).lower().removesuffix(".0")
