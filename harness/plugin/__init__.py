@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import functools
+import os
 from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib import resources
 from pathlib import Path
@@ -102,6 +103,15 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     else:
         cases = session.cases()
         metafunc.parametrize(EACH, list(cases.values()), ids=list(cases))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Tell the checks of libraries how this test is named in the folder in which pytest was started."""
+    path = os.path.relpath(item.path, item.config.invocation_params.dir)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KINGSLAYER_TEST", path + "".join(item.nodeid.partition("::")[1:]).replace("\0", ""))
+        return (yield)
 
 
 @pytest.hookimpl(wrapper=True)

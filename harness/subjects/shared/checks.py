@@ -43,6 +43,12 @@ def current_test() -> str:
     return os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
 
 
+def _as_typed(test: str) -> str:
+    """Return the id of a test with its path from the folder in which pytest was started, and not from pytest's root."""
+    typed = os.environ.get("KINGSLAYER_TEST", "")  # the plugin sets it
+    return typed if test and typed.partition("::")[2] == test.partition("::")[2] else test
+
+
 def config_of(subject: str, system: str, workload: str, values: Mapping[str, Any], time_limit_s: float) -> RunConfig:
     """Return the configuration of a check.
 
@@ -67,7 +73,7 @@ def config_of(subject: str, system: str, workload: str, values: Mapping[str, Any
         rate=0,
         op_timeout_s=values["patience"],
         seed=seed,
-        replay=f"{SEED}={seed} {command_line(['pytest', test] if test else sys.orig_argv)}",
+        replay=f"{SEED}={seed} {command_line(['pytest', _as_typed(test)] if test else sys.orig_argv)}",
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from contextlib import suppress
 from itertools import dropwhile
 from pathlib import Path
@@ -25,7 +26,8 @@ def whole_test(test: str) -> RunConfig:
 def python_arguments(config: RunConfig) -> list[str]:
     """Return the arguments with which Python starts the test or the script of a run.
 
-    The run's folder may have come from somebody else. So its replay line only chooses a file below the current folder.
+    The run's folder may have come from somebody else. So its replay line only chooses a file below the current folder,
+    or a test of pytest elsewhere in the same project.
 
     Raises:
         UsageError: it names none.
@@ -38,10 +40,18 @@ def python_arguments(config: RunConfig) -> list[str]:
         raise UsageError("this run came from no test or script, so it cannot be repeated", "put it into a file")
     here = Path.cwd()
     files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
-    if (file := next((each for each in files if each.is_relative_to(here) and each.is_file()), None)) is None:
+    near = (each for each in files if each.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(each, here)))
+    if (file := next((each for each in near if each.is_file()), None)) is None:
         raise UsageError(f"{name} is not below the current folder", f"repeat it where this works: {config.replay}")
-    path = f"./{file.relative_to(here)}"
+    path = f"./{os.path.relpath(file, here)}"
     return ["-m", "pytest", path + colons + test] if words[0] == "pytest" else [path, *words[2:]]
+
+
+def _is_own_test(file: Path, here: Path) -> bool:
+    """Say whether a file is a test that shares a project with this folder: a folder of the user's, but not the home."""
+    project = Path(os.path.commonpath([file, here]))
+    is_own = project.stat().st_uid == os.getuid() and not project.stat().st_mode & stat.S_IWOTH
+    return is_own and not Path.home().is_relative_to(project) and (file.match("test_*.py") or file.match("*_test.py"))
 
 
 class _Tests(Kind):
