@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-_REMOVER: Final = ("/bin/sh", "-c", 'read -r _; rm -rf -- "$0"')
+_REMOVER: Final = ("/bin/sh", "-c", 'read -r _; rm -rf -- "$0"; sleep "$1"; rm -rf -- "$0"')
 """Waits for the end of its input. A supervisor would not wait for a run that still heals and writes its files."""
 
 
@@ -25,11 +25,18 @@ class Scratch(NamedTuple):
 
 
 @contextmanager
-def scratch_folder() -> Iterator[Scratch]:
-    """Make a folder, and remove it at the end of the block, or when all processes that hold it have died."""
+def scratch_folder(again_s: float = 0.0) -> Iterator[Scratch]:
+    """Make a folder, and remove it at the end of the block, or when all processes that hold it have died.
+
+    In that case it is removed once more after `again_s`, for the sake of processes that write there without holding it.
+    """
     folder, quiet = tempfile.TemporaryDirectory(prefix="kingslayer-"), subprocess.DEVNULL
     with subprocess.Popen(  # noqa: S603
-        [*_REMOVER, folder.name], stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True
+        [*_REMOVER, folder.name, f"{again_s:.0f}"],
+        stdin=subprocess.PIPE,
+        stdout=quiet,
+        stderr=quiet,
+        start_new_session=True,
     ) as remover:
         assert remover.stdin is not None
         try:

@@ -10,6 +10,7 @@ import click
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import NumberRange
+from kingslayer.text import progress
 from kingslayer.text.terminal import say
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -21,21 +22,23 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--kind", default="", metavar="NAME", help="The kind of anomaly to reproduce. By default, the first in the run."
 )
-@options.budget("Approximate time budget for shrinking.", "10m")
+@options.budget("Time budget. No run begins after it.", "10m")
 @click.option("--minutes", metavar="N", type=NumberRange(0), help="The same as --for, in minutes.")
 @options.jobs(4)
 @options.SCHEDULER
 def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jobs: int, scheduler: str) -> int:
     """Turn an invalid run into a small regression test.
 
-    This repeats the run in FOLDER with fewer faults, seconds, nodes, clients and keys, for as long as the anomaly still
-    appears. If the anomaly cannot be reproduced, no test is written and the exit code is 3. After Ctrl-C, the test is
-    written for the smallest run so far.
+    This repeats the faults that came just before the anomaly in FOLDER, and varies them until it comes often. Then it
+    removes faults, nodes, clients and options. If the anomaly does not come again, no test is written and the exit code
+    is 3. After Ctrl-C, the test is written for the best run so far.
     """
     from kingslayer.harness.batch.shrink import run
 
     minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
-    found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, jobs=jobs, scheduler=scheduler)
+    progress.begin("shrinking")
+    with progress.shown(60 * minutes):
+        found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, jobs=jobs, scheduler=scheduler)
     output.lines(found.rates)
     if found.test is None:
         say("The anomaly did not appear again, so there is no test. The stored run still proves it.")

@@ -18,7 +18,7 @@ from tests.pages import stage
 from tests.source import ROOT
 from tests.test_docs import PAGES, blocks, samples
 
-IN_REAL_TIME = {"walkthrough.md", "how-to-hunt.md", "how-to-functions.md", "how-to-maelstrom.md"}
+IN_REAL_TIME = {"walkthrough.md", "how-to-hunt.md", "how-to-shrink.md", "how-to-functions.md", "how-to-maelstrom.md"}
 """Their output depends on a race or on the machine's speed. So they belong to the soak, and numbers may differ."""
 FILES = {
     "walkthrough.md": ("kingslayer.toml", "toml"),

@@ -1,164 +1,149 @@
-"""A run with its faults, and the ways to make it smaller. Pure functions."""
+"""A case: the settings of a run with its faults, which come once or as a repeated episode. Pure functions."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
-from kingslayer import workloads
 from kingslayer.harness.subjects.kinds import kind_of
-from kingslayer.nemesis.grudge import possible_shapes
-from kingslayer.nemesis.targets import LEADER
-from kingslayer.options.config import CLUSTER, RunConfig, Step
-from kingslayer.reports.words import amount
+from kingslayer.nemesis.schedule.write import fault_table, table
+from kingslayer.nemesis.targets import LEADER, MOMENT
+from kingslayer.options.config import RunConfig, Step
+from kingslayer.reports.words import amount, listed
+from kingslayer.text.short_forms import plain
 
-QUIET_S: Final = 3.0
-"""So much of the time before, between and after faults stays when a run gets shorter."""
-SECONDS_MIN: Final = 2.0
+FIRST_S: Final = 2.0
+"""The clients work for so long before the first episode."""
+REST_S: Final = 2.0
+"""The usual time between two episodes, in which the cluster settles."""
+RUN_S: Final = 16.0
+"""A run of the search has as many episodes as fit into this time; two if they fit into twice as much."""
+EPISODES_MAX: Final = 8
+BOOT_S: Final = 5.0
+"""About what a run takes besides its time limit."""
+FAULTS_FEW: Final = 3
+
+_TOLD: Final = ("action", "trouble", "site", "during", "call")
+"""The parameters that the words for a fault name. Its file has all."""
 
 
 class Case(NamedTuple):
-    """The settings of a run, and its faults in the order of their starts."""
+    """The settings of a run, and its faults in the order of their starts.
+
+    Attributes:
+        rest_s: the time between two episodes; None if the faults come once. Otherwise the faults are one episode: their
+            times count from its start, and n1 is the node that leads then.
+    """
 
     config: RunConfig
     steps: tuple[Step, ...]
+    rest_s: float | None = None
 
-    def __str__(self) -> str:
-        config = self.config
-        faults = ", ".join(map(fault_name, self.steps)) if len(self.steps) <= 3 else amount(len(self.steps), "fault")
-        sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
-        sizes = [amount(config.concurrency, "worker")] if kind_of(config).has_workers else sizes
-        sizes += [amount(int(config.options["keys"]), "key")] if "keys" in config.options else []
-        return f"{faults or 'no fault'}; {', '.join(sizes)}, {config.time_limit_s:g} s"
+    @classmethod
+    def repeating(cls, config: RunConfig, steps: Iterable[Step], rest_s: float = REST_S) -> Case:
+        """Return the case that repeats some faults in a run of the search."""
+        ordered = sorted(steps, key=lambda step: step.start_s)
+        shift_s = ordered[0].start_s
+        episode = (replace(at(each, each.start_s - shift_s, each.stop_s - shift_s), episode=0) for each in ordered)
+        case = cls(config, tuple(episode), round(rest_s, 1))
+        least = 2 if case.try_s <= RUN_S else 1
+        return case.times(min(EPISODES_MAX, max(least, int(RUN_S / case.try_s))))
+
+    @property
+    def is_repeated(self) -> bool:
+        """Whether its faults are an episode."""
+        return self.rest_s is not None
+
+    @property
+    def try_s(self) -> float:
+        """How long one try takes: an episode with its rest, or else the run with its boot."""
+        if self.rest_s is None:
+            return self.config.time_limit_s + BOOT_S
+        return max(step.stop_s for step in self.steps) + self.rest_s
+
+    @property
+    def tries(self) -> int:
+        """How many tries a run has."""
+        return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
+
+    def times(self, episodes: int) -> Case:
+        """Return it with the time limit for so many episodes."""
+        return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:
         """Return it with other settings."""
-        return Case(replace(self.config, **settings), self.steps)
+        return self._replace(config=replace(self.config, **settings))
 
-    def without(self, steps: Sequence[Step]) -> Case:
-        """Return it without some faults."""
-        return Case(self.config, tuple(step for step in self.steps if step not in steps))
+    def having(self, steps: Iterable[Step]) -> Case:
+        """Return it with other faults."""
+        faults = tuple(steps)
+        if faults and self.rest_s is not None:
+            return Case.repeating(self.config, faults, self.rest_s)
+        return Case(self.config, faults)
 
+    def key(self) -> bytes:
+        """Return a value that is equal for cases that give the same run."""
+        return msgspec.json.encode((self.config, [replace(step, fault=0) for step in self.steps], self.rest_s))
 
-def fault_name(step: Step) -> str:
-    """Return a few words, such as "pause (leader) at 3 s"."""
-    aim = step.params.get("shape") or step.params.get("target")
-    return f"{step.kind}{f' ({aim})' if aim else ''} at {step.start_s:.3g} s"
+    def schedule(self) -> str:
+        """Return its faults in the schedule language."""
+        parts = [fault_table(step) for step in self.steps]
+        if self.rest_s is not None:
+            head = "# These faults are one episode, which comes as often as it fits into the time limit.\n"
+            head += "# n1 is the node that leads when the episode begins.\n" * self._has_ranks
+            parts.insert(0, head + table("[episode]", {"first": FIRST_S, "rest": self.rest_s}))
+        return "\n".join(parts) or "# No fault is needed.\n"
 
+    @property
+    def _has_ranks(self) -> bool:
+        kind = kind_of(self.config)
+        return self.is_repeated and kind.has_leader and not kind.has_workers and self.config.nodes > 1
 
-def guesses(case: Case, anomaly_s: float) -> Iterator[Case]:
-    """Yield small cases that often suffice: the last faults before an anomaly, alone.
+    def __str__(self) -> str:
+        few = len(self.steps) <= FAULTS_FEW
+        faults = ", ".join(map(self.name_of, self.steps)) if few else amount(len(self.steps), "fault")
+        often = f", {self.tries} times" * (self.tries > 1)
+        return f"{faults or 'no fault'}{often}; {self.sizes()}, {self.config.time_limit_s:g} s"
 
-    Another node leads in each run of a real cluster. So these faults are also tried on whoever leads.
-    """
-    before = tuple(step for step in case.steps if step.start_s <= anomaly_s)
-    kind = kind_of(case.config)
-    if case.steps and not (before and kind.has_workers):  # its runs come one by one, so a miss costs more
-        yield Case(case.config, ()).changed(time_limit_s=min(case.config.time_limit_s, math.ceil(anomaly_s + QUIET_S)))
-    for steps in (before[-1:], before[-2:]) if before else ():
-        if kind.has_leader:
-            yield shortened(Case(case.config, tuple(_on_leader(step, _names(case.config)[0]) for step in steps)))
-        yield shortened(Case(case.config, steps))
-    if before:
-        yield shortened(Case(case.config, before))
+    def sizes(self) -> str:
+        """Return words such as "3 nodes, 20 clients"."""
+        config = self.config
+        sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
+        sizes = [amount(config.concurrency, "worker")] if kind_of(config).has_workers else sizes
+        return ", ".join(sizes + ([amount(int(config.options["keys"]), "key")] if "keys" in config.options else []))
 
+    def name_of(self, step: Step) -> str:
+        """Return a few words for one of its faults, such as "pause (the leader)"."""
+        aim = ": ".join(filter(None, (plain(step.params.get("shape")), self._whom(step))))
+        return f"{step.kind} ({aim})" if aim else step.kind
 
-def _names(config: RunConfig) -> list[str]:
-    return kind_of(config).node_names(config)
+    def sentence_of(self, step: Step) -> str:
+        """Return words such as "at 0 s, for 3 s: disk (the leader), trouble full"."""
+        start = f'at the moment "{step.when.moment}"' if step.when else f"at {step.start_s:g} s"
+        told = (f"{name} {plain(step.params[name])}" for name in _TOLD if name in step.params)
+        return f"{start}, for {length_s(step):g} s: {', '.join((self.name_of(step), *told))}"
 
-
-def _on_leader(step: Step, otherwise: str) -> Step:
-    if step.kind == "partition":
-        return replace(step, params=step.params | {"shape": "isolate-leader"})
-    if step.when is None and step.params.get("target") in ("one", "minority", "majority"):
-        return replace(step, params=step.params | {"target": LEADER, "nodes": [LEADER], "otherwise": otherwise})
-    return step
-
-
-def fewer_faults(case: Case) -> Iterator[Case]:
-    """Yield it without each half of the faults, then without each quarter, and so on down to single ones.
-
-    This is delta debugging (Zeller and Hildebrandt, 2002), in the form that tries only complements.
-    """
-    size = len(case.steps)
-    while size:
-        size = (size + 1) // 2
-        for first in range(0, len(case.steps), size):
-            yield case.without(case.steps[first : first + size])
-        if size == 1:
-            return
-
-
-def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
-    """Return it with at most `quiet_s` between its faults, and around them."""
-    steps, saved_s, end_s = [], 0.0, 0.0
-    for step in case.steps:
-        saved_s += max(0.0, step.start_s - end_s - quiet_s)
-        end_s = max(end_s, step.stop_s)
-        steps.append(replace(step, start_s=round(step.start_s - saved_s, 3), stop_s=round(step.stop_s - saved_s, 3)))
-    limit_s = min(case.config.time_limit_s, math.ceil(end_s - saved_s + quiet_s))
-    return Case(case.config, tuple(steps)).changed(time_limit_s=limit_s)
+    def _whom(self, step: Step) -> str:
+        params = step.params
+        nodes = params.get("nodes") or params.get("order", ())[: params.get("shape") == "one"]
+        if params.get("target") == "all-but-leader":
+            return "all but the leader"
+        if len(nodes) >= self.config.nodes:
+            return "all nodes" if len(nodes) > 1 else ""
+        names = {LEADER: "the holder" if kind_of(self.config).has_workers else "the leader", MOMENT: "that node"}
+        names |= {"n1": "the old leader" if step.start_s else "the leader"} if self._has_ranks else {}
+        return listed(names.get(each, each) for each in nodes) if nodes else ""
 
 
-def fewer_seconds(case: Case) -> Iterator[Case]:
-    """Yield shorter cases."""
-    if case.steps:
-        shorter = (shortened(case, 1.0), shortened(case))
-        yield from (each for each in shorter if each.config.time_limit_s < case.config.time_limit_s)
-    elif case.config.time_limit_s > SECONDS_MIN:
-        yield case.changed(time_limit_s=max(SECONDS_MIN, case.config.time_limit_s // 2))
+def length_s(step: Step) -> float:
+    """Return how long a fault lasts."""
+    return step.when.lasts_s if step.when else round(step.stop_s - step.start_s, 3)
 
 
-def fewer_nodes(case: Case) -> Iterator[Case]:
-    """Yield it with the next smaller odd number of nodes. Its faults may be impossible there."""
-    if (count := case.config.nodes - 1 - case.config.nodes % 2) >= 1:
-        yield _moved(case, replace(case.config, nodes=count))
-
-
-def fewer_workers(case: Case) -> Iterator[Case]:
-    """Yield the run of a library with two workers, and then with half of them."""
-    for count in (2, case.config.concurrency // 2):
-        if 2 <= count < case.config.concurrency:
-            yield _moved(case, replace(case.config, nodes=count, concurrency=count))
-
-
-def _moved(case: Case, smaller: RunConfig) -> Case:
-    """Return it with fewer nodes or workers. The faults of those that are gone hit others."""
-    names = dict(zip(_names(case.config), _names(smaller) * case.config.nodes, strict=False))
-
-    def renamed(value: Any) -> Any:
-        if isinstance(value, list) and all(isinstance(each, str) for each in value):
-            return [*dict.fromkeys(map(renamed, value))]
-        return names.get(value, value) if isinstance(value, str) else value
-
-    steps = (replace(each, params={name: renamed(value) for name, value in each.params.items()}) for each in case.steps)
-    return Case(smaller, tuple(_with_possible_shape(step, smaller.nodes) for step in steps))
-
-
-def _with_possible_shape(step: Step, nodes: int) -> Step:
-    if step.kind == "partition" and step.params["shape"] not in possible_shapes(nodes):
-        return replace(step, params=step.params | {"shape": "bridge"})  # the nearest to a ring
-    return step
-
-
-def fewer_clients(case: Case) -> Iterator[Case]:
-    """Yield it with half of the clients. Each node keeps one."""
-    if (count := max(case.config.nodes, case.config.concurrency // 2)) < case.config.concurrency:
-        yield case.changed(concurrency=count)
-
-
-def fewer_keys(case: Case) -> Iterator[Case]:
-    """Yield it with the next smaller value of the option `keys`, if the workload has that option."""
-    options = case.config.options
-    if values := workloads.find(case.config.workload)(options).options.get("keys"):
-        for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:
-            yield case.changed(options=options | {"keys": count})
-
-
-def reductions(config: RunConfig) -> Sequence[Callable[[Case], Iterator[Case]]]:
-    """Return the ways to shrink a run. Time comes first, and again after the faults: it makes later runs cheaper."""
-    sizes = (fewer_workers,) if kind_of(config).has_workers else (fewer_nodes, fewer_clients)
-    return (fewer_seconds, fewer_faults, fewer_seconds, *sizes, *[fewer_keys] * (config.subject == CLUSTER))
+def at(step: Step, start_s: float, stop_s: float) -> Step:
+    """Return a step with other times."""
+    return replace(step, start_s=round(start_s, 3), stop_s=round(stop_s, 3))

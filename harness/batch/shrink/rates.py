@@ -1,50 +1,55 @@
-"""The statistics of anomalies that appear only in some runs. Pure functions."""
+"""The statistics of anomalies that appear only now and then. Pure functions."""
 
 from __future__ import annotations
 
 import math
 from typing import Final, NamedTuple
 
-ERROR: Final = 0.1
-"""How often the test may keep a bad candidate, and how often it may drop a good one."""
-WORSE: Final = 4
+ODDS: Final = 9
+"""A candidate is kept or dropped when the odds for that are so high."""
+WORSE: Final = 3.5
 """A candidate is bad if its rate is so many times lower than the wanted one."""
-RUNS_MAX: Final = 12
-MISS: Final = 0.01
-"""How often a regression test may pass although the bug is there."""
 
 
 class Rate(NamedTuple):
-    """In how many runs an anomaly appeared."""
+    """In how many tries an anomaly appeared. A try is an episode or a run."""
 
     hits: int = 0
-    runs: int = 0
+    tries: int = 0
 
     def __str__(self) -> str:
-        return f"{self.hits} of {self.runs}"
+        return f"{self.hits} of {self.tries}"
+
+    def plus(self, other: Rate) -> Rate:
+        """Return the rate of the tries of both."""
+        return Rate(self.hits + other.hits, self.tries + other.tries)
 
     @property
     def estimate(self) -> float:
         """The probability of a hit, by Laplace's rule of succession. It is never 0 or 1."""
-        return (self.hits + 1) / (self.runs + 2)
+        return (self.hits + 1) / (self.tries + 2)
 
     @property
     def cautious(self) -> float:
-        """The share of hits after two more misses. So a few lucky runs do not count for much."""
-        return self.hits / (self.runs + 2)
+        """The share of hits after two more misses. So a few lucky tries do not count for much."""
+        return self.hits / (self.tries + 2)
 
     @property
-    def repeats(self) -> int:
-        """How many runs a regression test needs."""
-        return math.ceil(math.log(MISS) / math.log(1 - self.estimate))
+    def low(self) -> float:
+        """The lower end of Wilson's interval of one standard deviation. The true rate is higher in 5 of 6 cases."""
+        hits, tries = self.hits, max(self.tries, 1)
+        return (hits + 0.5 - math.sqrt(hits * (tries - hits) / tries + 0.25)) / (tries + 1)
 
 
-def decide(rate: Rate, wanted: float) -> bool | None:
-    """Say whether a candidate still has the `wanted` probability of a hit; None if that needs more runs.
+def tries_needed(chance: float, miss: float) -> int:
+    """Return how many tries, each with this chance of a hit, all fail with a probability of at most `miss`."""
+    return math.ceil(math.log(miss) / math.log(1 - chance))
 
-    This is the sequential probability ratio test (Wald, 1945). After RUNS_MAX runs, the likelier answer counts.
+
+def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:
+    """Say whether a candidate still has the `wanted` probability of a hit; None if that needs more tries.
+
+    This is the sequential probability ratio test (Wald, 1945). After the last try, the likelier answer counts.
     """
-    misses = rate.runs - rate.hits
-    evidence = rate.hits * math.log(WORSE) + misses * math.log((1 - wanted) / (1 - wanted / WORSE))
-    is_clear = abs(evidence) >= math.log((1 - ERROR) / ERROR)
-    return evidence > 0 if is_clear or rate.runs >= RUNS_MAX else None
+    evidence = rate.hits * math.log(WORSE) + (rate.tries - rate.hits) * math.log((1 - wanted) / (1 - wanted / WORSE))
+    return evidence > 0 if is_last or abs(evidence) >= math.log(ODDS) else None

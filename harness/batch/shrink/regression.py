@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -12,96 +13,106 @@ import msgspec
 
 from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.result import Sized
 from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.harness.subjects.maelstrom import options as maelstrom
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from kingslayer.harness.subjects.shared.variation import VARIATION, Variation
-from kingslayer.options.config import OPTIONS, RunConfig, pytest_words
+from kingslayer.options.config import OPTIONS, pytest_words
+from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line, python_docstring, python_literal
 
-_SCHEDULE: Final = 'schedule=Path(__file__).with_suffix(".json")'
+WIDTH: Final = 110
+_SCHEDULE: Final = 'schedule=Path(__file__).with_suffix(".toml")'
 _SET_APART: Final = ("workload", "nemesis", "interval", "schedule")
 """The options that are no plain keywords of the test. Its schedule says when each fault comes."""
 
 
-def name_of(config: RunConfig, kind: str) -> str:
+def name_of(run: str, kind: str) -> str:
     """Return a name for the test and its files, such as test_etcd_3_5_1_watch_missed_change."""
-    return "_".join(re.findall("[a-z0-9]+", f"test {config.name()} {kind}".lower()))
+    return "_".join(re.findall("[a-z0-9]+", f"test {run} {kind}".lower()))
 
 
-def source(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, to: Path = Path()) -> str:
-    """Return a file for pytest. It expects the schedule beside it, in a JSON file with the same name.
+def source(name: str, test: Sized, header: Sequence[str], to: Path = Path()) -> str:
+    """Return a file for pytest. It expects the faults beside it, in a TOML file with the same name.
 
     Args:
         name: of the test, and of the file without its suffix.
-        case: what the test runs.
-        kind: of the anomaly.
-        rates: sentences for the header.
-        repeats: the number of runs.
+        test: what it runs, and how often.
+        header: the first lines of the file's docstring.
         to: the file's folder, as the user named it.
     """
-    if case.config.subject == maelstrom.SYSTEM:
-        return _of_program(name, case, kind, rates, repeats, to)
-    write = _of_library if kind_of(case.config).has_workers else _of_cluster
-    return write(name, case, kind, rates, repeats, to)
+    config = test.case.config
+    write = _of_library if kind_of(config).has_workers else _of_cluster
+    wrapped = (part for line in header for part in textwrap.wrap(line, WIDTH, break_on_hyphens=False) or [""])
+    text = "\n".join([*wrapped, "", "`kingslayer shrink` wrote this test."])
+    return (_of_program if config.subject == maelstrom.SYSTEM else write)(name, test, text, to)
 
 
-def _of_cluster(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, to: Path) -> str:
-    config, system = case.config, case.config.system_and_version()
+def _promise(test: Sized) -> str:
+    """Return the docstring of the test's function."""
+    runs, episodes = amount(test.runs, "run"), amount(test.case.tries, "episode")
+    what = f"{runs} of {episodes}" if test.case.is_repeated else runs
+    often = "less than once" if test.miss < 0.01 else f"about {amount(round(100 * test.miss), 'time')}"
+    return python_docstring(f"With {what}, this test misses the anomaly {often} in 100.")
+
+
+def _again(runs: int, lines: Sequence[str]) -> Sequence[str]:
+    return lines if runs == 1 else [f"for _ in range({runs}):", *(f"    {line}" for line in lines)]
+
+
+def _of_cluster(name: str, test: Sized, header: str, to: Path) -> str:
+    config, system = test.case.config, test.case.config.system_and_version()
     given = {key: value for key, value in config.given().items() if key not in _SET_APART}
     words = []
     if is_virtual := is_simulated(config):
-        given |= {"system": system, "backend": SIMULATED, "seeds": repeats}
+        given |= {"system": system, "backend": SIMULATED, "seeds": test.runs}
     else:
         of_session = {key: given.pop(key) for key in [*given] if OPTIONS[key].of_cluster}
-        of_session["nemesis"] = tuple(dict.fromkeys(step.kind for step in case.steps))
+        of_session["nemesis"] = tuple(dict.fromkeys(step.kind for step in test.case.steps))
         words = [f"--cluster-system={system}", *pytest_words(of_session)]
     arguments = [f"{key}={python_literal(value)}" for key, value in given.items()]
     arguments = [python_literal(config.workload), _SCHEDULE, *arguments]
     call = ["run_workload(", *(f"    {each}," for each in arguments), ")"]
-    body = call if is_virtual else [f"for _ in range({repeats}):", *(f"    {line}" for line in call)]
-    header = "\n".join([f"{system}, workload {config.workload}: {kind}.", "", *rates, ""])
     is_shipped = config.system in SYSTEMS  # a user's file or module is found only from the folder of the run
     where = "its folder" if is_shipped else "the folder where you ran shrink"
     path = f"{name}.py" if is_shipped else str(to / f"{name}.py")
-    header += f"\n`kingslayer shrink` wrote this test. Run it in {where} with:\n\n    "
+    header += f" Run it in {where} with:\n\n    "
     header += command_line(["pytest", path, *words])
-    return _file(header, f"{name}(run_workload)", repeats, body)
+    return _file(header, f"{name}(run_workload)", test, _again(1 if is_virtual else test.runs, call))
 
 
-def _of_program(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, to: Path) -> str:
+def _of_program(name: str, test: Sized, header: str, to: Path) -> str:
     """Return a test with the fixture `maelstrom`."""
-    options = maelstrom.Options.of(case.config)
+    options = maelstrom.Options.of(test.case.config)
     given = options.given() | {"time_limit": options.time_limit, "nodes": options.node_count or options.nodes}
     given = {key: value for key, value in given.items() if key not in ("bin", "node_count", "nemesis", "schedule")}
     arguments = [*map(python_literal, (options.bin, *options.args)), _SCHEDULE]
     arguments += [f"{key}={python_literal(value)}" for key, value in given.items()]
-    body = [f"for _ in range({repeats}):", "    maelstrom(", *(f"        {each}," for each in arguments), "    )"]
-    header = "\n".join([f"{options.bin}, workload {options.workload}: {kind}.", "", *rates, ""])
-    header += "\n`kingslayer shrink` wrote this test. Run it in the folder where you ran shrink with:\n\n    "
-    return _file(header + command_line(["pytest", to / f"{name}.py"]), f"{name}(maelstrom)", repeats, body)
+    body = _again(test.runs, ["maelstrom(", *(f"    {each}," for each in arguments), ")"])
+    header += " Run it in the folder where you ran shrink with:\n\n    "
+    return _file(header + command_line(["pytest", to / f"{name}.py"]), f"{name}(maelstrom)", test, body)
 
 
-def _file(header: str, signature: str, repeats: int, body: Sequence[str]) -> str:
+def _file(header: str, signature: str, test: Sized, body: Sequence[str]) -> str:
     lines = [
         python_docstring(f"{header}\n"),
         "\nfrom pathlib import Path\n\n",
         f"def {signature}:",
-        f'    """At that rate, {repeats} runs miss the anomaly less than once in 100 times."""',
+        f"    {_promise(test)}",
         *(f"    {line}" for line in body),
     ]
     return "\n".join(lines) + "\n"
 
 
-def _of_library(name: str, case: Case, kind: str, rates: Sequence[str], repeats: int, to: Path) -> str:
+def _of_library(name: str, test: Sized, header: str, to: Path) -> str:
     """Return a test that starts the user's own test, with the settings of a case."""
     folder = os.path.relpath(Path.cwd(), to.resolve())
-    settings = msgspec.to_builtins(Variation.of(case.config))
+    settings = msgspec.to_builtins(Variation.of(test.case.config))
     del settings["schedule"]
-    header = "\n".join([f"{settings['check']}: {kind}.", "", *rates, "", "`kingslayer shrink` wrote this test.", ""])
-    words = ", ".join(map(python_literal, python_arguments(case.config)))
+    header += "\n"
+    words = ", ".join(map(python_literal, python_arguments(test.case.config)))
     return f"""{python_docstring(header)}
 
 import json
@@ -117,9 +128,9 @@ SETTINGS = {python_literal(settings)}
 
 
 def {name}():
-    {python_docstring(f"At that rate, {repeats} runs miss the anomaly less than once in 100 times.")}
-    variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".json"))}})
-    for _ in range({repeats}):
+    {_promise(test)}
+    variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".toml"))}})
+    for _ in range({test.runs}):
         done = subprocess.run(COMMAND, cwd=FOLDER, env=os.environ | {{"{VARIATION}": variation}})
         assert done.returncode == 0
 """

@@ -1,77 +1,241 @@
-"""The search for the smallest case that still shows an anomaly. It does no run itself."""
+"""The search: bring the anomaly back, raise its rate, remove what does not matter, and measure. It does no run."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, count, islice
+from typing import Final, NamedTuple, Protocol
 
-from kingslayer.harness.batch.shrink.cases import Case, guesses, reductions
+from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case
+from kingslayer.harness.batch.shrink.changes import Change, smaller, stronger
 from kingslayer.harness.batch.shrink.rates import Rate, decide
 
-WANTED_MIN: Final = 0.35
+FIND_SHARE: Final = 0.45
+RAISE_SHARE: Final = 0.55
+REMOVE_SHARE: Final = 0.8
+"""Each step ends when this share of the time is used. Until the anomaly has come back, the first step has all of it."""
+HIGH: Final = 0.35
+"""A rate that need not be raised. Nor need that of a small case that fails in every run."""
+WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
-"""The bounds of the rate that a candidate must keep. A test for a lower rate would need too many runs."""
+"""The bounds of the rate that a smaller case must keep."""
+RUNS_MAX: Final = 8
+"""So many runs decide on a smaller case."""
+FINAL_RUNS: Final = 10
+"""So many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
+
+
+class Tally(NamedTuple):
+    """What some runs of a case have shown.
+
+    Attributes:
+        tries: its episodes, or its runs if it has none.
+        runs: those that could be judged.
+        failures: the runs that could not.
+        is_thin: a run with the anomaly had another problem, such as few successful operations. So a fixed system might
+            not pass it.
+        came_later: the anomaly came after the first episode of a run, so more episodes are more chances.
+        seed: of the first run with the anomaly.
+        guesses: what the last run with the anomaly suggests, if the case is not a small episode already.
+    """
+
+    tries: Rate = Rate()
+    runs: Rate = Rate()
+    failures: int = 0
+    is_thin: bool = False
+    came_later: bool = False
+    seed: int | None = None
+    guesses: Sequence[Case] = ()
+
+    @property
+    def total(self) -> int:
+        """The number of all runs."""
+        return self.runs.tries + self.failures
+
+    def plus(self, more: Tally) -> Tally:
+        """Return the tally of the runs of both."""
+        return Tally(
+            self.tries.plus(more.tries),
+            self.runs.plus(more.runs),
+            self.failures + more.failures,
+            self.is_thin or more.is_thin,
+            self.came_later or more.came_later,
+            more.seed if self.seed is None else self.seed,
+            more.guesses or self.guesses,
+        )
+
+
+class Trials(Protocol):
+    """Does the runs of a search, `jobs` at a time."""
+
+    jobs: int
+
+    def is_possible(self, case: Case) -> bool:
+        """Say whether a case can be run."""
+
+    def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, Tally]]:
+        """Do one run of each case, and yield what it has shown. No run begins when the time is over."""
+
+    def used(self) -> float:
+        """Return the share of the time that is over."""
+
+
+def is_small(case: Case) -> bool:
+    """Say whether a case has no fault, or repeats a few."""
+    return not case.steps or (case.is_repeated and len(case.steps) <= FAULTS_FEW)
 
 
 class Shrinker:
-    """Shrinks one case.
+    """Shrinks one failed run. Its attributes are true at any time, so a signal may end it.
 
     Args:
-        case: the invalid run.
-        sample: does a few more runs of a case. It returns None if the case is not possible.
-        has_time: says whether there is time for more runs of a candidate.
-        tell: receives a line for each candidate.
+        trials: does the runs.
+        tell: receives a line for each step and each decision.
 
     Attributes:
-        case: the smallest one so far.
-        rate: how often it has shown the anomaly.
-        is_minimal: there was time for all candidates.
+        kept: the best case so far, after the larger ones that it came from. Empty until the anomaly has come back.
+        dropped: the smaller cases that lost the anomaly, by the words of their changes.
+        measured: the new runs of the best case.
+        is_minimal: there was time for all smaller cases.
     """
 
-    def __init__(
-        self,
-        case: Case,
-        sample: Callable[[Case], Rate | None],
-        has_time: Callable[[], bool],
-        tell: Callable[[str], None],
-    ) -> None:
-        self.case, self.rate, self.is_minimal = case, Rate(), True
-        self._sample, self._has_time, self._tell = sample, has_time, tell
-        self._wanted = WANTED_MIN
-        self._tried = [case]
+    def __init__(self, trials: Trials, tell: Callable[[str], None]) -> None:
+        self.kept: list[Case] = []
+        self.dropped: dict[str, Case] = {}
+        self.measured, self.is_minimal = Tally(), False
+        self._trials, self._tell = trials, tell
+        self._tallies: dict[bytes, Tally] = {}
+        self._hit: list[Case] = []
+        self._wanted = {False: WANTED_MIN, True: WANTED_MIN}
 
-    def shrink(self, anomaly_s: float) -> Case:
-        """Return the smallest case. `anomaly_s` is when the invalid run had its anomaly."""
-        if rate := self._sample(self.case):
-            self._take(self.case, rate, "at first")
-        self._take_first(guesses(self.case, anomaly_s))
-        while True:
-            before = self.case
-            for reduction in reductions(before.config):
-                while self._take_first(reduction(self.case)):
-                    pass
-            if self.case == before:
-                return before
+    def tally(self, case: Case) -> Tally:
+        """Return what all runs of a case have shown."""
+        return self._tallies.get(case.key(), Tally())
 
-    def _take_first(self, candidates: Iterable[Case]) -> bool:
-        return any(self._try(each) for each in candidates if each not in self._tried)
+    def shrink(self, guesses: Sequence[Case]) -> None:
+        """Do all steps, beginning with these cases."""
+        self._find(guesses)
+        if self.kept:
+            self._raise()
+            self._remove()
+            self.measure()
 
-    def _try(self, case: Case) -> bool:
-        self._tried.append(case)
-        rate = Rate()
-        while (is_good := decide(rate, self._wanted)) is None:
-            self.is_minimal = self.is_minimal and self._has_time()
-            if not self.is_minimal or (more := self._sample(case)) is None:
-                return False
-            rate = Rate(rate.hits + more.hits, rate.runs + more.runs)
-        if is_good:
-            self._take(case, rate, "kept")
-        else:
-            self._tell(f"dropped  {rate!s:>8}  {case}")
-        return is_good
+    def _has_time(self, share: float) -> bool:
+        return self._trials.used() < share
 
-    def _take(self, case: Case, rate: Rate, word: str) -> None:
-        """Go on from this case. The wanted rate never falls, or many small losses would add up."""
-        self.case, self.rate = case, rate
-        self._wanted = min(WANTED_MAX, max(self._wanted, rate.cautious))
-        self._tell(f"{word:<8} {rate!s:>8}  {case}")
+    def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
+        for case, more in self._trials.run(cases):
+            self._hit += [case] * bool(more.runs.hits and not self.tally(case).runs.hits)
+            self._tallies[case.key()] = self.tally(case).plus(more)
+            yield more
+
+    def _run_and_choose(self, cases: Sequence[Case]) -> None:
+        for _ in self._run(cases):
+            self.kept = [max(self._hit, key=self._merit)] if self._hit else []
+
+    def _merit(self, case: Case) -> tuple[bool, bool, float]:
+        """Among equally small cases, the one with the most hits in a second makes the shortest test.
+
+        Each try counts as REST_S longer, so that a cluster does not lose its time to settle for a small gain.
+        """
+        tally = self.tally(case)
+        judged = tally.runs.tries / tally.total
+        return is_small(case), not tally.is_thin, judged * tally.tries.cautious / (case.try_s + REST_S)
+
+    def _possible(self, cases: Iterable[Case], runs_max: int = 1) -> Iterator[Case]:
+        """Yield each case once, if it is possible and has had fewer runs than `runs_max`."""
+        seen = set()
+        for case in cases:
+            if case.key() not in seen and self.tally(case).total < runs_max and self._trials.is_possible(case):
+                seen.add(case.key())
+                yield case
+
+    def _find(self, guesses: Sequence[Case]) -> None:
+        """Give each guess a run, round after round. A large case that fails again gives new guesses."""
+        self._tell("bringing the anomaly back")
+        known = [*self._possible(guesses)]
+        for turn in count(1):
+            while batch := [*islice(self._possible(known, turn), self._trials.jobs)]:
+                if not self._has_time(FIND_SHARE if self.kept else 1):
+                    return
+                self._run_and_choose(batch)
+                if self.kept and is_small(self.kept[0]):
+                    return
+                known = [*chain(*(self.tally(each).guesses[:FAULTS_FEW] for each in batch)), *known]
+            if not known or (self.kept and self.tally(self.kept[0]).tries.cautious > HIGH):
+                return
+            known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
+
+    def _raise(self) -> None:
+        """Try other forms of the best case. One that seems better becomes the best, and must then prove it."""
+        self._tell(f"raising the rate of: {self.kept[0]}")
+        for turn in (1, 2):
+            while self._has_time(RAISE_SHARE):
+                tally = self.tally(best := self.kept[0])
+                is_sure = tally.runs.hits >= 2 or tally.total >= 3 * turn
+                if is_sure and (tally.tries.cautious >= HIGH or (is_small(best) and tally.runs.hits == tally.total)):
+                    return
+                others = self._possible(stronger(best), turn)
+                if not (batch := [*islice(chain([best] * (not is_sure), others), self._trials.jobs)]):
+                    break
+                self._run_and_choose(batch)
+
+    def _remove(self) -> None:
+        """Try the smaller cases of the best one in their order. Each needs two hits, so two runs go side by side."""
+        self._tell(f"removing what does not matter from: {self.kept[0]}")
+        self._note_rate()
+        while changes := [*islice(self._changes(), (self._trials.jobs + 1) // 2)]:
+            if not self._has_time(REMOVE_SHARE):
+                return
+            undecided = [each.case for each in changes if self._is_good(each.case) is None]
+            _ = [*self._run((2 * undecided)[: self._trials.jobs])]
+            verdicts = [(each, self._is_good(each.case)) for each in changes]
+            for words, case in (each for each, is_good in verdicts if is_good is False):
+                self.dropped[words] = case
+                self._tell(f"dropped: {words}")
+            for words, case in [each for each, is_good in verdicts if is_good][:1]:
+                self.kept.append(case)
+                self._note_rate()
+                self._tell(f"kept: {words}")
+        self.is_minimal = True
+
+    def _changes(self) -> Iterator[Change]:
+        best, seen = self.kept[-1], {*self.dropped}
+        guesses = (each for each in self.tally(best).guesses[:FAULTS_FEW] if len(each.steps) <= len(best.steps))
+        episodes = (Change(f"with only {each}", each) for each in guesses if is_small(each))
+        for change in chain(episodes, smaller(best)):
+            if change.words not in seen and self._trials.is_possible(change.case):
+                seen.add(change.words)
+                yield change
+
+    def _note_rate(self) -> None:
+        """The wanted rates, of episodes and of runs, never fall, or many small losses would add up."""
+        tally = self.tally(best := self.kept[-1])
+        for is_repeated, rate in ((False, tally.runs.cautious), (True, tally.tries.cautious * best.is_repeated)):
+            self._wanted[is_repeated] = min(WANTED_MAX, max(self._wanted[is_repeated], rate))
+
+    def _is_good(self, case: Case) -> bool | None:
+        tally, best = self.tally(case), self.kept[-1]
+        if tally.failures > tally.runs.tries + 1 or (tally.is_thin and not self.tally(best).is_thin):
+            return False
+        if best.is_repeated and not case.steps and not tally.runs.hits:  # each run had the time of several episodes
+            return decide(Rate(0, tally.runs.tries * best.tries), self._wanted[True], is_last=tally.total >= RUNS_MAX)
+        return decide(tally.tries, self._wanted[case.is_repeated], is_last=tally.total >= RUNS_MAX)
+
+    def measure(self) -> None:
+        """Measure the best case with new runs. If its rate has fallen, go back to the case that it came from."""
+        self._tell(f"measuring: {self.kept[-1]}")
+        while (left := FINAL_RUNS - self.measured.total) > 0 and self._has_time(1):
+            case = self.kept[-1]
+            for more in self._run([case] * min(left, self._trials.jobs)):
+                self.measured = self.measured.plus(more)
+            if len(self.kept) > 1 and self._has_fallen(case):
+                self.kept.pop()
+                self.measured, self.is_minimal = Tally(), False
+                self._tell(f"the rate has fallen, so going back to: {self.kept[-1]}")
+
+    def _has_fallen(self, case: Case) -> bool:
+        """Its luck in the search does not count, but one unlucky run should not undo a step."""
+        measured, wanted = self.measured, self._wanted[case.is_repeated]
+        is_last = measured.total >= FINAL_RUNS
+        return measured.total >= 2 and decide(measured.tries, wanted, is_last=is_last) is False

@@ -13,6 +13,7 @@ from typing import Final
 from kingslayer.text.printable import visible
 
 EVERY_S: Final = 1.0
+BAR_CHARS: Final = 20
 _ERASE: Final = "\r\x1b[K"
 
 
@@ -21,6 +22,7 @@ class _Line:
 
     def __init__(self) -> None:
         self.step = "", 0.0
+        self.budget = 0.0, 0.0
         self._is_shown = False
         self._lock = threading.RLock()
 
@@ -29,7 +31,8 @@ class _Line:
             text, since_s = self.step
             if text:
                 self._is_shown = True
-                line = f"{time.monotonic() - since_s:4.0f} s  {' '.join(visible(text).split())}"
+                clock = _bar(*self.budget) if self.budget[0] else f"{time.monotonic() - since_s:4.0f} s"
+                line = f"{clock}  {' '.join(visible(text).split())}"
                 _write(_ERASE + line[: shutil.get_terminal_size().columns - 1])
 
     def erase(self) -> None:
@@ -37,6 +40,11 @@ class _Line:
             with self._lock:
                 self._is_shown = False
                 _write(_ERASE)
+
+
+def _bar(budget_s: float, since_s: float) -> str:
+    used_s = time.monotonic() - since_s
+    return f"[{'#' * round(BAR_CHARS * min(1, used_s / budget_s)):.<{BAR_CHARS}}] {used_s:.0f} of {budget_s:.0f} s"
 
 
 _LINE: Final = _Line()
@@ -53,8 +61,9 @@ def erase() -> None:
 
 
 @contextlib.contextmanager
-def shown() -> Iterator[None]:
-    """Show the present step and its time once a second, if stderr is a terminal."""
+def shown(budget_s: float = 0.0) -> Iterator[None]:
+    """Show the present step once a second, if stderr is a terminal: with its time, or with a bar for a time budget."""
+    _LINE.budget = budget_s, time.monotonic()
     ended = threading.Event()
 
     def tick() -> None:

@@ -20,7 +20,10 @@ from kingslayer import ClusterError, ContractError, JobQueue, Server, UsageError
 from kingslayer.clusters.agent.processes import thread_states
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink import run as shrinking
-from kingslayer.harness.batch.shrink.cases import fewer_workers
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.changes import fewer_workers
+from kingslayer.harness.batch.shrink.result import Sized
+from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from kingslayer.harness.subjects.shared.served import serving
@@ -81,16 +84,18 @@ def test_a_found_anomaly_becomes_a_test():
     """The user's script is started again with fewer workers, by the search and by the test that it writes."""
     said = script(2, {"kind": "reset", "params": {"target": "all", "nodes": ["w1", "w2", "w3"]}}).communicate()[1]
     assert b"AnomalyFound: double grant" in said, said
-    case, _, kind, _ = shrinking._read(Path("store/latest"), "", print)
-    small = next(fewer_workers(case))
-    assert (str(small), small.steps[0].params["nodes"]) == ("reset (all) at 0 s; 2 workers, 2 s", ["w1", "w2"])
-    with Place(1).pool(None, print) as pool:
-        (summary,) = shrinking._Trials(pool, kind, Place(1), 0)._run(small, [1])
-    assert ([each.kind for each in summary.faults], summary.anomalies[0].kind) == (["reset"], kind)
-    test = shrinking._write(Path("regressions"), small, kind, shrinking.Rate(1000, 1000), [])
+    failure = shrinking.read_failure(Path("store/latest"), "", print)
+    small = next(fewer_workers(Case.repeating(failure.case.config, failure.case.steps, 0.5).times(1))).case
+    assert (small.sizes(), small.steps[0].params["nodes"]) == ("2 workers", ["w1", "w2"])
+    with Place(1).pool(Path("scratch/store"), print) as pool:
+        trials = PoolTrials(pool, Place(1), Path("scratch").absolute(), failure.goal, Budget.from_now(0), print)
+        ((_, tally),) = trials.run([small])
+    assert tally.runs == (1, 1)
+    test = shrinking.write_test(Path("regressions"), failure, Sized(small, 1, 0), [])
     call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
     assert b"AnomalyFound: double grant" in subprocess.run(call, capture_output=True).stderr
-    assert RunFolder(Path("store/latest")).record().schedule.steps == small.steps
+    (step,) = RunFolder(Path("store/latest")).record().schedule.steps
+    assert (step.params, step.episode) == (small.steps[0].params, 1)
 
 
 @pytest.mark.parametrize("command", ["python -c print", "sh -c true", "pytest -p evil.py", "python ../other.py", "'"])
@@ -98,6 +103,25 @@ def test_shrink_starts_only_files_below_the_current_folder(command):
     """The replay line of a run that came from somebody else is no command for a shell."""
     with pytest.raises(UsageError):
         python_arguments(RunConfig(system="Lock", replay=f"KINGSLAYER_SEED=1 {command}"))
+
+
+def test_a_test_beside_the_current_folder_is_repeated(monkeypatch):
+    """Its replay line works where pytest was started. A file that is no test is still refused."""
+    for name in ("tests", "out"):
+        Path(name).mkdir()
+    Path("tests/other.py").touch()
+    Path("tests/test_it.py").write_text(
+        "from kingslayer.harness.subjects.shared.checks import config_of\n"
+        "def test_it():\n"
+        "    print(config_of('library', 'Lock', 'lock', dict(count=2, faults=(), patience=1, seed=1), 1).replay)\n"
+    )
+    monkeypatch.chdir("out")
+    said = subprocess.run([sys.executable, "-m", "pytest", "-qs", "../tests"], capture_output=True, text=True).stdout
+    replay = said.splitlines()[0]
+    assert replay == "KINGSLAYER_SEED=1 pytest ../tests/test_it.py::test_it"
+    assert python_arguments(RunConfig(system="Lock", replay=replay))[-1] == "./../tests/test_it.py::test_it"
+    with pytest.raises(UsageError):
+        python_arguments(RunConfig(system="Lock", replay="pytest ../tests/other.py"))
 
 
 def test_a_paused_server_does_not_outlive_a_kill_of_the_harness():

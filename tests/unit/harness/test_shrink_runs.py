@@ -1,155 +1,291 @@
-"""Shrinking: the statistical test, the search against anomalies with known causes, and the test that it writes."""
+"""Shrinking: its statistics, the search against anomalies with known causes, and the test that it writes."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
+from kingslayer.harness.batch.night.identity import Identity
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
-from kingslayer.harness.batch.pool import Pool
-from kingslayer.harness.batch.shrink import cases
-from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink import changes
+from kingslayer.harness.batch.shrink.cases import BOOT_S, Case, length_s
 from kingslayer.harness.batch.shrink.rates import Rate, decide
-from kingslayer.harness.batch.shrink.run import _Trials, shrink
-from kingslayer.harness.batch.shrink.shrinker import Shrinker
+from kingslayer.harness.batch.shrink.result import evidence, explanation, sized
+from kingslayer.harness.batch.shrink.run import read_failure, shrink
+from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
+from kingslayer.harness.batch.shrink.trials import Goal, tally_of
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.history.verdict import Anomaly, OpCounts, Summary
-from kingslayer.nemesis.schedule.file import check
+from kingslayer.history.leaders import statuses
+from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis.schedule.run_plan import plan_run
-from kingslayer.options.config import RunConfig
-from tests.unit.harness.silent import Silent
+from kingslayer.options.config import RunConfig, Step, When
 from tests.wording import gives
 
 CONFIG = RunConfig(system="memory", workload="lock", nemesis=("partition", "pause", "kill", "clock"), time_limit_s=90)
-CASE = Case(CONFIG, plan_run(CONFIG).steps)
+MIXED = Case(replace(CONFIG, nemesis=()), plan_run(CONFIG).steps)
 
 
-def shrinker(chance: Callable[[Case], float], seed: int = 0, *, has_time: bool = True) -> Shrinker:
-    """Return a shrinker whose runs are throws of dice."""
-    random = Random(seed)
-
-    def sample(case: Case) -> Rate:
-        return Rate(sum(random.random() < chance(case) for _ in range(4)), 4)
-
-    return Shrinker(CASE, sample, lambda: has_time, lambda _: None)
+def step(kind, start_s, stop_s, node="n2"):
+    return Step(fault=0, kind=kind, start_s=start_s, stop_s=stop_s, params={"target": "one", "nodes": [node]})
 
 
-@pytest.mark.parametrize("wanted", [0.35, 0.6, 0.8])
-def test_the_errors_of_the_test_are_rare(wanted: float) -> None:
-    """The limit on the number of runs adds a little to the 10 % that it aims at."""
-
-    def kept(chance: float, rate: Rate) -> float:
-        if (answer := decide(rate, wanted)) is not None:
-            return answer
-        hit, miss = Rate(rate.hits + 1, rate.runs + 1), Rate(rate.hits, rate.runs + 1)
-        return chance * kept(chance, hit) + (1 - chance) * kept(chance, miss)
-
-    assert kept(wanted, Rate()) > 0.8
-    assert kept(wanted / 4, Rate()) < 0.2
-    assert kept(0, Rate()) == 0
+def episode(*steps):
+    return Case.repeating(MIXED.config, steps)
 
 
-def test_only_the_causes_stay() -> None:
-    """The anomaly needs two of 14 faults, three nodes and five clients, and even then comes in 7 of 10 runs."""
-
-    def chance(case: Case) -> float:
-        has_faults = {2, 9} <= {step.fault for step in case.steps}
-        return 0.7 * (has_faults and case.config.nodes >= 3 and case.config.concurrency >= 5)
-
-    found = [shrinker(chance, seed).shrink(90) for seed in range(20)]
-    assert all(map(chance, found))
-    sizes = [(len(steps), config.nodes, config.concurrency, config.options) for config, steps in found]
-    assert sizes.count((2, 3, 5, {"keys": "1"})) >= 15
+PAUSE = episode(step("pause", 0, 2))
+BOTH = episode(step("kill", 0, 1), step("pause", 2, 4))
 
 
-def test_a_fault_follows_the_leader() -> None:
-    """The node that led in the invalid run does not lead in most others."""
-    step = next(each for each in CASE.steps if each.kind == "partition" and each.params["shape"] != "isolate-leader")
-    found = shrinker(lambda case: "(isolate-leader)" in str(case)).shrink(step.stop_s)
-    assert [each.fault for each in found.steps] == [step.fault]
+class Dice:
+    """Trials whose tries are throws of dice. `chance` takes a case, and the number of earlier runs."""
+
+    def __init__(self, chance, seed=0, seconds=1500, jobs=2):
+        self.jobs, self.runs = jobs, 0
+        self._chance, self._random, self._seconds, self._used_s = chance, Random(seed), seconds, 0
+
+    def is_possible(self, case):
+        return True
+
+    def used(self):
+        return self._used_s / self._seconds
+
+    def run(self, cases):
+        self._used_s += max(case.config.time_limit_s for case in cases) + BOOT_S
+        for case in cases:
+            hits = [at for at in range(1, case.tries + 1) if self._random.random() < self._chance(case, self.runs)]
+            self.runs += 1
+            tries = Rate(1, hits[0]) if hits else Rate(0, case.tries)
+            yield case, Tally(tries, Rate(len(hits[:1]), 1), came_later=bool(hits) and hits[0] > 1)
 
 
-def test_without_time_nothing_is_called_minimal() -> None:
-    """The case stays as it is."""
-    late = shrinker(lambda _: 1, has_time=False)
-    assert (late.shrink(90), late.is_minimal) == (CASE, False)
+def search(chance, guesses, seed=0, **dice):
+    shrinker = Shrinker(Dice(chance, seed, **dice), lambda _: None)
+    shrinker.shrink(guesses)
+    return shrinker
 
 
-def test_smaller_cases_keep_their_faults() -> None:
-    """They last as long, and name only nodes that exist."""
-    for short, long in zip(cases.shortened(CASE, 1).steps, CASE.steps, strict=True):
-        assert short.stop_s - short.start_s == pytest.approx(long.stop_s - long.start_s, abs=0.002)
-    (small,) = cases.fewer_nodes(CASE)
-    for step in small.steps:
-        check(step, ["n1", "n2", "n3"])
+def kinds(case):
+    return [each.kind for each in case.steps]
 
 
-@pytest.mark.parametrize(("ok", "hits"), [(49, 0), (50, 1)])
-def test_a_run_with_few_successes_is_a_miss(ok: int, hits: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A fixed system could not pass such a run: it would have too little evidence."""
-    anomaly = Anomaly(checker="", kind="early grant", summary="")
-    summary = Summary(verdict="invalid", anomalies=(anomaly,), ops=OpCounts(ok=ok))
-    monkeypatch.setattr(LocalExecutor, "run", lambda *_: Outcome(CONFIG, summary))
-    with Pool(LocalExecutor(None, 1)) as pool:
-        assert _Trials(pool, "early grant", Place(1), 50).sample(Case(RunConfig(system="memory"), ())) == Rate(hits, 1)
+@pytest.mark.parametrize("wanted", [0.2, 0.5, 0.8])
+def test_wrong_decisions_are_rare(wanted):
+    """A case that never shows the anomaly is never kept."""
+
+    def kept(chance, seed):
+        random, rate = Random(seed), Rate()
+        while (answer := decide(rate, wanted, is_last=rate.tries == 32)) is None:
+            rate = rate.plus(Rate(random.random() < chance, 1))
+        return answer
+
+    shares = [sum(kept(chance, seed) for seed in range(500)) / 500 for chance in (wanted, wanted / 4, 0)]
+    assert shares[0] > 0.8
+    assert shares[1] < 0.2
+    assert shares[2] == 0
 
 
-def test_the_written_test_fails_only_with_the_bug(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """From a stored run to pytest. To save time, each repetition gets the result of the stored run."""
-    options = {"bug": "stale-reads"}
-    config = RunConfig(system="memory", nodes=3, time_limit_s=0.5, options=options)
-    stored = session.run(config, tmp_path / "store", Silent(), has_report=False)
-    monkeypatch.setattr(LocalExecutor, "run", lambda *_: Outcome(config, stored.summary))
-    with pytest.raises(UsageError, match=r"stale read"):
-        shrink(stored.folder.path, tmp_path, print, kind="other", minutes=0, jobs=1)
-    first, second = (shrink(stored.folder.path, tmp_path, print, kind="", minutes=0, jobs=1).test for _ in "12")
-    assert first
-    assert second
-    assert gives(first.read_text(), "10 of 10", "no fault", "3 nodes")
-    first.write_text(first.read_text().replace("seeds=10", "seeds=1"))
-    second.write_text(first.read_text().replace('"bug": "stale-reads"', ""))
+def test_a_low_rate_is_raised_before_anything_is_removed():
+    """One pause in 12 shows the anomaly, but most long ones do. It needs three nodes, and no kill."""
+
+    def chance(case, _):
+        longest_s = max((length_s(each) for each in case.steps if each.kind == "pause"), default=0)
+        return (case.config.nodes >= 3) * (0.7 if longest_s > 3 else 0.08 if longest_s else 0)
+
+    found = [search(chance, [BOTH], seed).kept[-1] for seed in range(20)]
+    assert sum((kinds(each), each.config.nodes, chance(each, 0)) == (["pause"], 3, 0.7) for each in found) >= 16
+
+
+def test_faults_that_are_far_apart_stay():
+    """No episode shows the anomaly. It needs two of 14 faults, three nodes and five clients."""
+
+    def chance(case, _):
+        has_faults = {2, 9} <= {each.fault for each in case.steps}
+        return 0.8 * (has_faults and case.config.nodes >= 3 and case.config.concurrency >= 5)
+
+    found = [search(chance, [PAUSE, MIXED], seed, seconds=20_000).kept[-1] for seed in range(5)]
+    assert all(chance(each, 0) for each in found)
+    assert [(len(each.steps), each.config.nodes, each.config.concurrency) for each in found].count((2, 3, 5)) >= 3
+
+
+def test_a_lucky_case_is_taken_back():
+    """With one node, the anomaly comes in the first runs and never again."""
+    lucky = []
+
+    def chance(case, _):
+        if case.config.nodes == 1 and case.steps:
+            lucky.append(case)
+            return len(lucky) <= 2 * case.tries
+        return bool(case.steps)
+
+    shrinker = search(chance, [PAUSE])
+    assert lucky
+    assert (shrinker.kept[-1].config.nodes, shrinker.measured.runs) == (3, (10, 10))
+
+
+def test_one_hit_is_enough_for_a_test():
+    """The test is long, and its header does not hide that the rate is that of the search."""
+    shrinker = search(lambda _, runs: runs == 0, [PAUSE], jobs=1)
+    assert shrinker.kept == [PAUSE]
+    assert sized(PAUSE, evidence(shrinker, PAUSE)).runs > 10
+    assert gives(" ".join(explanation(MIXED, PAUSE, shrinker, is_stopped=False)), "search")
+
+
+def test_the_header_says_what_matters(wording):
+    """It names the trigger, the rate, what was removed, and what could not be."""
+    shrinker = search(lambda case, _: "pause" in kinds(case) and case.config.nodes >= 3, [BOTH])
+    lines = explanation(MIXED, shrinker.kept[-1], shrinker, is_stopped=False)
+    wording("\n".join(lines), "pause", "10 of 10", "kill", "3 nodes", "1 node")
+
+
+@pytest.mark.parametrize("chance", [0.2, 0.35, 0.9])
+def test_the_test_is_reliable_and_short(chance):
+    """It does one run, which misses the anomaly less than once in ten times, and leaves time for the boot."""
+    real = PAUSE.changed(system="etcd", backend="netns")
+    test = sized(real, Tally(Rate(round(40 * chance), 40), Rate(8, 10), came_later=True))
+    assert (1 - chance) ** test.case.tries < 0.1
+    assert (test.runs, test.case.config.time_limit_s <= 75) == (1, True)
+
+
+def test_an_anomaly_of_the_first_episode_needs_more_runs():
+    """More episodes would be no more chances."""
+    test = sized(PAUSE, Tally(Rate(4, 22), Rate(4, 10)))
+    assert test.case == PAUSE
+    assert 0.6**test.runs < 0.1
+
+
+AWAITED = replace(step("kill", 1, 6, "moment"), when=When(moment="log line", pattern='a "b"\\d', lasts_s=1.5))
+
+
+@pytest.mark.parametrize("case", [MIXED, Case(MIXED.config, (AWAITED,)), Case(MIXED.config, ())])
+def test_the_file_of_a_case_gives_its_faults(case, tmp_path):
+    """Only the numbers of the faults are new."""
+    (tmp_path / "faults.toml").write_text(case.schedule())
+    assert plan_run(replace(case.config, schedule=str(tmp_path / "faults.toml"))).steps == case.steps
+
+
+@pytest.mark.parametrize("case", [BOTH, episode(*MIXED.steps[:3]), episode(step("pause", 0, 0.7), AWAITED)])
+def test_changed_episodes_are_planned_as_often_as_they_say(case, tmp_path):
+    """Few changes are impossible, such as those that let two faults of one node overlap."""
+    every, refused = [case, *changes.stronger(case), *(each.case for each in changes.smaller(case))], 0
+    for each in every:
+        (tmp_path / "faults.toml").write_text(each.schedule())
+        try:
+            steps = plan_run(replace(each.config, schedule=str(tmp_path / "faults.toml"))).steps
+        except UsageError:
+            refused += 1
+        else:
+            assert len(steps) == each.tries * len(each.steps)
+    assert refused <= len(every) // 5
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory):
+    """A run that loses writes when the leader is cut off, among faults that do not matter."""
+    options, faults = {"bug": "split-brain"}, ("partition", "pause", "kill")
+    config = RunConfig(system="memory", nodes=3, nemesis=faults, time_limit_s=12, interval_s=2, rate=30, seed=1)
+    return session.run(replace(config, options=options), tmp_path_factory.mktemp("store"), has_report=False)
+
+
+def test_a_mixed_run_becomes_a_test_that_fails_only_with_the_bug(stored, tmp_path, monkeypatch):
+    """One fault is left. To save time, the runs are few and short, and the copy without the bug has one seed."""
+    monkeypatch.setattr("kingslayer.harness.batch.shrink.shrinker.FINAL_RUNS", 0)
+    monkeypatch.setattr("kingslayer.harness.batch.shrink.shrinker.smaller", changes.fewer_faults)
+    monkeypatch.setattr("kingslayer.harness.batch.shrink.result.TEST_S", 0)
+    found = shrink(stored.folder.path, tmp_path, print, kind="", minutes=1000, jobs=1)
+    assert [each.split()[0] for each in found.faults] == ["partition"]
+    found.test.write_text(re.sub(r"seeds=\d+", "seeds=1", found.test.read_text()))
+    (tmp_path / "test_fixed.py").write_text(found.test.read_text().replace('"bug": "split-brain"', ""))
+    (tmp_path / "test_fixed.toml").write_text(found.test.with_suffix(".toml").read_text())
     done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
     assert "1 failed, 1 passed" in done.stdout, done.stdout
 
 
-def test_ctrl_c_keeps_the_best_case_so_far(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The signal comes when the search first tries fewer nodes. The stored name of the anomaly is not trusted."""
-    config = RunConfig(system="memory", nodes=3, time_limit_s=4, rate=50, options={"bug": "stale-reads"})
-    stored = session.run(config, tmp_path / "store", has_report=False)
-    verdict = stored.folder.path / "verdict.json"
-    verdict.write_text(verdict.read_text().replace("stale read", "an old name"))
+def test_a_guess_aims_at_roles(tmp_path):
+    """The node that led in the failed run is n1 in the episode, whatever its name was."""
+    schedule = tmp_path / "faults.toml"
+    config = RunConfig(system="memory", nodes=3, time_limit_s=12, rate=30, schedule=str(schedule))
+    config = replace(config, options={"bug": "split-brain"})
+    kill = '[[fault]]\nkind = "kill"\nat = 1\nlasts = 3\nparams = { target = "leader" }\n'
+    schedule.write_text(kill)
+    before = statuses(session.run(config, tmp_path, has_report=False).history)
+    leader = [each.node for each in before if each.role == "leader" and each.end_ns < 6e9][-1]
+    others = [each for each in config.node_names() if each != leader]
+    cut = f'[[fault]]\nkind = "partition"\nat = 6\nlasts = 4\nparams = {{ shape = "one", order = {[leader, *others]} }}'
+    schedule.write_text(kill + cut)
+    failed = session.run(config, tmp_path, has_report=False)
+    first = read_failure(failed.folder.path, "", print).guesses[0]
+    assert leader != "n1"
+    assert [(each.kind, each.params["order"][0], length_s(each)) for each in first.steps] == [("partition", "n1", 4)]
 
-    def run(workers: LocalExecutor, tried: RunConfig) -> Outcome:
-        if tried.nodes < config.nodes:
-            workers.stop()
-        return Outcome(tried, stored.summary)
+
+def test_another_panic_is_a_miss(stored):
+    """Its kind and its message are the same, but not its place."""
+
+    def runs(place):
+        anomaly = Anomaly(checker="", kind="panic", summary="", logged="panic: nil", place=place)
+        outcome = Outcome(CONFIG, replace(stored.summary, anomalies=(anomaly,)))
+        return tally_of(Case(CONFIG, ()), Goal(Identity("panic", "panic: nil", "defrag"), 0), outcome).runs
+
+    assert (runs("defrag"), runs("apply")) == ((1, 1), (0, 1))
+
+
+def test_without_time_for_a_search_the_run_is_only_measured(stored, tmp_path, monkeypatch):
+    """The test has the name of the run's system, and replaces no earlier one."""
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, stored.summary))
+    record = stored.folder.path / "run.json"
+    record.write_text(record.read_text().replace('"memory-1-register"', '"My KV-1-register"'))
+    first, second = (shrink(stored.folder.path, tmp_path, print, kind="", minutes=0, jobs=1).test for _ in "12")
+    assert (first.stem.startswith("test_my_kv_1_register"), second.stem) == (True, f"{first.stem}_2")
+    assert gives(first.read_text(), "10 of 10", "5 faults")
+
+
+def test_a_wrong_kind_is_refused(stored, tmp_path):
+    """The message names the kinds that the run has."""
+    with pytest.raises(UsageError) as caught:
+        shrink(stored.folder.path, tmp_path, print, kind="other", minutes=0, jobs=1)
+    assert stored.summary.anomalies[0].kind in caught.value.hint
+
+
+def test_runs_that_cannot_be_judged_end_the_search(stored, tmp_path, monkeypatch):
+    """The error says why."""
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome.of_error(config, "no port"))
+    with pytest.raises(ClusterError, match="no port"):
+        shrink(stored.folder.path, tmp_path, print, kind="", minutes=1000, jobs=1)
+
+
+def test_ctrl_c_keeps_the_best_case_so_far(stored, tmp_path, monkeypatch):
+    """The signal comes when the search first tries fewer clients."""
+
+    def run(executor, config):
+        if config.concurrency < 20:
+            executor.stop()
+        return Outcome(config, stored.summary if plan_run(config).steps else Summary(verdict="valid", store="-"))
 
     monkeypatch.setattr(LocalExecutor, "run", run)
-    found = shrink(stored.folder.path, tmp_path, print, kind="stale read", minutes=1, jobs=1)
+    found = shrink(stored.folder.path, tmp_path, print, kind="", minutes=1000, jobs=1)
     assert found.is_stopped
-    assert gives(found.test.read_text(), "search", "stopped")
-    assert "nodes=3,\n        time_limit=2.0," in found.test.read_text()
+    assert gives(found.test.read_text(), "stopped", "concurrency=20")
 
 
-@pytest.mark.parametrize(("run_s", "runs", "rate"), [(10, 4, "1 of 1"), (15, 3, "1 of 1"), (50, 1, "search")])
-def test_no_run_starts_after_the_budget(run_s, runs, rate, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The last runs are fewer. Without time for any, the test has the rate of the search."""
-    config = RunConfig(system="memory", nodes=3, time_limit_s=4, rate=50, options={"bug": "stale-reads"})
-    stored, done, lines = session.run(config, tmp_path / "store", has_report=False), [], []
+@pytest.mark.parametrize(("run_s", "runs", "is_hit"), [(10, 4, True), (15, 3, True), (50, 1, True), (10, 4, False)])
+def test_no_run_starts_after_the_budget(run_s, runs, is_hit, stored, tmp_path: Path, monkeypatch):
+    """Each run has a line with its nodes. If the anomaly came again there is a test, and otherwise none."""
+    done, lines = [], []
+    summary = stored.summary if is_hit else replace(stored.summary, verdict="valid", anomalies=())
     clock = SimpleNamespace(monotonic=lambda: run_s * len(done))
-    for module in ("shrink.run", "pool"):
+    for module in ("shrink.trials", "pool"):
         monkeypatch.setattr(f"kingslayer.harness.batch.{module}.time", clock)
-    monkeypatch.setattr(LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, stored.summary))
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, summary))
     found = shrink(stored.folder.path, tmp_path, lines.append, kind="", minutes=40 / 60, jobs=1)
-    assert len(done) == runs
-    assert gives(found.test.read_text(), rate)
-    assert gives(lines[0], "40 s")
+    assert len(done) == len([line for line in lines if line.split()[0].isdigit() and gives(line, "3 nodes")]) == runs
+    assert bool(found.test) == is_hit

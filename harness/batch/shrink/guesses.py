@@ -1,0 +1,124 @@
+"""Reads a failed run, and guesses which faults bring its anomaly back. Pure functions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, RUN_S, Case, at
+from kingslayer.harness.batch.shrink.changes import QUIET_S, longer, on_all, on_leader, shortened
+from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.leaders import statuses
+from kingslayer.history.onset import Onset
+from kingslayer.nemesis.schedule.moments import SETTLED
+from kingslayer.nemesis.targets import LEADER, MOMENT
+from kingslayer.options.config import Step
+
+SECOND_NS: Final = 1e9
+WAIT_S: Final = 1.5
+"""A fault waits for its moment from so long before the time at which it came in the failed run, to so long after."""
+RECENT: Final = 6
+"""If one to three faults do not suffice, so many are tried."""
+
+
+def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
+    """Return the cases that may bring an anomaly back, the most promising first.
+
+    Args:
+        failed: the run, with the steps that its history followed.
+        history: of that run.
+        began: the onset of its anomaly.
+    """
+    limit_s, wrong_s = failed.config.time_limit_s, began.wrong_ns / SECOND_NS
+    reader = _Reader(failed, history, began)
+    quiet = Case(failed.config, ()).changed(time_limit_s=min(limit_s, math.ceil(wrong_s + QUIET_S)))
+    briefly_quiet = quiet.changed(time_limit_s=min(quiet.config.time_limit_s, RUN_S))
+    if not (suspects := [each for each in began.faults if each in reader.faults]):
+        return [briefly_quiet, quiet, failed]
+    first, *others = suspects
+    alone, three = reader.episode(reader.beside(first)), reader.episode(reader.up_to(first, FAULTS_FEW))
+    found = [alone, *on_all(alone), three]
+    found += [reader.episode(reader.beside(each)) for each in others[:1]]
+    found += [cut_after(failed, wrong_s), longer(on_leader(alone)), briefly_quiet]
+    for each in others:
+        other = reader.episode(reader.beside(each))
+        found += [other, *on_all(other), longer(on_leader(other))]
+    found += [reader.episode(reader.up_to(first, 2)), *on_all(three), reader.episode(reader.up_to(first, RECENT))]
+    return [*found, shortened(cut_after(failed, wrong_s))]
+
+
+def cut_after(case: Case, wrong_s: float) -> Case:
+    """Return a run without what came well after its anomaly."""
+    steps = tuple(step for step in case.steps if step.start_s <= wrong_s)
+    end_s = math.ceil(max([wrong_s, *(step.stop_s for step in steps)]) + QUIET_S)
+    return Case(case.config, steps).changed(time_limit_s=min(case.config.time_limit_s, end_s))
+
+
+class _Reader:
+    """Makes episodes of the faults that came before an anomaly: with the times that they had, and aimed by role."""
+
+    def __init__(self, failed: Case, history: History, began: Onset) -> None:
+        self._config, self._end_ns = failed.config, history.events[-1].time
+        self._steps = {step.fault: step for step in failed.steps}
+        self._leaders = [each for each in statuses(history) if each.role == "leader"]
+        self.faults = [
+            each for each in history.faults if each.inject_ns <= began.wrong_ns and each.fault in self._steps
+        ]
+
+    def beside(self, fault: FaultWindow) -> list[FaultWindow]:
+        """Return a fault with the others of its episode, or else with those that were active at the same time."""
+        if episode := self._steps[fault.fault].episode:
+            return [each for each in self.faults if self._steps[each.fault].episode == episode]
+        return [
+            each
+            for each in self.faults
+            if each is fault or (each.inject_ns < self._heal_ns(fault) and fault.inject_ns < self._heal_ns(each))
+        ]
+
+    def up_to(self, fault: FaultWindow, count: int) -> list[FaultWindow]:
+        """Return a fault with those that began just before it."""
+        return self.faults[: self.faults.index(fault) + 1][-count:]
+
+    def episode(self, faults: Sequence[FaultWindow]) -> Case:
+        """Return the case that repeats these faults."""
+        leader, names = self._leader_at(faults[0].inject_ns), self._config.node_names()
+        ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
+        steps = [self._aimed(self._timed(each, faults[0].inject_ns), each, ranks) for each in faults]
+        heals_s = max(((each.end_ns or 0) - self._heal_ns(each)) / SECOND_NS for each in faults)
+        quiet = shortened(Case(self._config, tuple(sorted(steps, key=lambda step: step.start_s))))
+        return Case.repeating(self._config, quiet.steps, REST_S + math.floor(max(0.0, heals_s)))
+
+    def _heal_ns(self, fault: FaultWindow) -> int:
+        return self._end_ns if fault.heal_ns is None else fault.heal_ns
+
+    def _leader_at(self, time_ns: int) -> str | None:
+        """Return the node that last said that it leads, in the newest term."""
+        before = (each for each in self._leaders if each.end_ns < time_ns)
+        newest = max(before, key=lambda each: (each.term or 0, each.end_ns), default=None)
+        return newest.node if newest else None
+
+    def _timed(self, fault: FaultWindow, zero_ns: int) -> Step:
+        """The rest between episodes takes the place of a wait for a settled cluster."""
+        step = self._steps[fault.fault]
+        start_s, stop_s = (round((each - zero_ns) / SECOND_NS, 1) for each in (fault.inject_ns, self._heal_ns(fault)))
+        if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):
+            return at(step, max(0.0, start_s - WAIT_S), start_s + WAIT_S + step.when.lasts_s + step.when.delay_ms / 1e3)
+        return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=None)
+
+    def _aimed(self, step: Step, fault: FaultWindow, ranks: dict[str, str]) -> Step:
+        """Another node leads in each run. So the nodes that were hit become ranks, or whoever leads at that time."""
+        if {LEADER, MOMENT} & _named(step) or step.params.get("target") == "all-but-leader":
+            return step
+        hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}
+        params = step.params | {key: [ranks.get(each, each) for each in nodes] for key, nodes in hit.items()}
+        leader = self._leader_at(fault.inject_ns)
+        if "target" in params and hit.get("nodes") == [leader] and ranks.get(leader or "", "n1") != "n1":
+            params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}
+        return replace(step, params=params)
+
+
+def _named(step: Step) -> set[str]:
+    return {*step.params.get("nodes", ()), *step.params.get("order", ())}

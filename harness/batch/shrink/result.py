@@ -1,0 +1,115 @@
+"""What a search has found, as the size of a test and as sentences. Pure functions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from kingslayer.harness.batch.shrink.cases import FIRST_S, Case
+from kingslayer.harness.batch.shrink.changes import smaller
+from kingslayer.harness.batch.shrink.rates import tries_needed
+from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
+from kingslayer.harness.subjects.kinds import is_simulated, kind_of
+from kingslayer.reports.words import amount
+
+MISS_MAX: Final = 0.07
+"""How often a test may pass although the bug is there, at the estimated rate."""
+MISS: Final = 0.01
+TEST_S: Final = 72.0
+"""Within this time, a test aims at MISS, and at a rate that is lower than the estimate."""
+RUN_S_MAX: Final = 300.0
+"""More episodes are spread over several runs."""
+NEW_RUNS_MIN: Final = 4
+"""With fewer new runs, those of the search count too."""
+SEEDS_MIN: Final = 3
+LINES_MAX: Final = 6
+
+
+class Sized(NamedTuple):
+    """A test: it does so many `runs` of its case, and misses the anomaly with the probability `miss`."""
+
+    case: Case
+    runs: int
+    miss: float
+
+
+def sized(case: Case, tally: Tally) -> Sized:
+    """Return the test of a case. It has more episodes only if the anomaly has also come after the first one."""
+    in_one_run = case.is_repeated and tally.came_later
+    rate = tally.tries if in_one_run else tally.runs
+    once = Case(case.config, case.steps)
+    room = int((TEST_S - FIRST_S) / case.try_s if in_one_run else TEST_S / once.try_s)
+    ample = tries_needed(rate.low, MISS) if rate.hits else 1
+    tries = runs = max(tries_needed(rate.estimate, MISS_MAX), min(ample, room))
+    if in_one_run:
+        runs = math.ceil(tries * case.try_s / RUN_S_MAX)
+        case = case.times(max(case.tries, math.ceil(tries / runs)))
+        tries = runs * case.tries
+    if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
+        case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
+    return Sized(case, runs, (1 - rate.estimate) ** tries)
+
+
+def evidence(shrinker: Shrinker, case: Case) -> Tally:
+    """Return the runs that say how often a case fails: the new ones if they are enough, or else all."""
+    measured, every = shrinker.measured, shrinker.tally(case)
+    if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
+        return every
+    return measured._replace(came_later=every.came_later)
+
+
+def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: bool) -> list[str]:
+    """Return lines that say what triggers an anomaly, how often, and what does and does not matter."""
+    tally = evidence(shrinker, case)
+    is_new = tally.total == shrinker.measured.total
+    lines = [*_trigger(case)]
+    if tally.runs.tries:
+        episodes = f", and in {tally.tries} episodes" * case.is_repeated
+        runs = f"{tally.runs} runs of {case.config.time_limit_s:g} s"
+        source = "" if is_new else " That counts the runs of the search, so it may be too high."
+        lines.append(f"It appeared in {runs}{episodes}.{source}")
+    if needless := [*_needless(failed, case)]:
+        lines.append(f"These did not matter: {', '.join(needless)}.")
+    lines += [f"It appeared in {_of(shrinker, each)} {words}." for words, each in _controls(shrinker, case)]
+    if is_stopped:
+        lines.append("The search was stopped.")
+    elif not (shrinker.is_minimal and is_new):
+        what = "the rate was measured" if shrinker.is_minimal else "all smaller runs were tried"
+        lines.append(f"The search ended before {what}. Give shrink more time with --for.")
+    return lines
+
+
+def _trigger(case: Case) -> Iterator[str]:
+    count = amount(len(case.steps), "fault")
+    if not case.steps:
+        yield f"It needs no fault, with {case.sizes()}."
+        return
+    what = f"an episode of {count}, repeated after {case.rest_s:g} s of rest" if case.is_repeated else count
+    is_listed = len(case.steps) <= LINES_MAX
+    yield f"The trigger is {what}, with {case.sizes()}{':' if is_listed else '.'}"
+    yield from (f"- {case.sentence_of(step)}" for step in case.steps if is_listed)
+
+
+def _needless(failed: Case, case: Case) -> Iterator[str]:
+    """Yield what the failed run had, and the case lacks."""
+    old, new = failed.config, case.config
+    kinds = {step.kind for step in case.steps}
+    yield from dict.fromkeys(step.kind for step in failed.steps if step.kind not in kinds)
+    if new.nodes < old.nodes:
+        yield f"more than {amount(new.nodes, 'worker' if kind_of(new).has_workers else 'node')}"
+    if new.concurrency < old.concurrency and not kind_of(new).has_workers:
+        yield f"more than {amount(new.concurrency, 'client')}"
+    yield from (f"the option {name}={value}" for name, value in old.options.items() if name not in new.options)
+
+
+def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
+    """Return the changes of a case with which the anomaly never appeared."""
+    dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
+    tried = ((words, each, shrinker.tally(each).runs) for words, each in dropped)
+    return [*{words: each for words, each, runs in tried if runs.tries and not runs.hits}.items()][:LINES_MAX]
+
+
+def _of(shrinker: Shrinker, case: Case) -> str:
+    tries = shrinker.tally(case).tries
+    return f"{tries.hits} of {amount(tries.tries, 'episode' if case.is_repeated else 'run')}"

@@ -1,0 +1,183 @@
+"""Does the runs of the search in a pool, and counts the episodes in which one anomaly came."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp
+from kingslayer.harness.batch.night.identity import Identity, identity_of
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.shrink.cases import RUN_S, Case
+from kingslayer.harness.batch.shrink.guesses import guesses
+from kingslayer.harness.batch.shrink.rates import Rate
+from kingslayer.harness.batch.shrink.shrinker import Tally, is_small
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.subjects.kinds import is_simulated, kind_of
+from kingslayer.history.history import History
+from kingslayer.history.onset import Onset, onset
+from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunConfig
+
+OK_MIN: Final = 50
+"""A case keeps so many successful operations. With the fix, a smaller run might have too few for a verdict."""
+
+
+class Goal(NamedTuple):
+    """What a run must show: this anomaly, beside so many successful operations."""
+
+    identity: Identity
+    ok_min: int
+
+    def onsets(self, summary: Summary, history: History) -> list[Onset]:
+        """Return when the anomaly began in a run, the earliest time first."""
+        same = (each for each in summary.anomalies if self.identity.matches(identity_of(each, history)))
+        return sorted((onset(each, history) for each in same), key=lambda each: each.wrong_ns)
+
+
+class Budget(NamedTuple):
+    """So many seconds from a value of `time.monotonic` on."""
+
+    start_s: float
+    seconds: float
+
+    @classmethod
+    def from_now(cls, seconds: float) -> Budget:
+        """Return a budget that begins now. With 0 seconds it has no end."""
+        return cls(time.monotonic(), seconds or math.inf)
+
+
+def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
+    """Return what one run of a case has shown.
+
+    Many checkers report only the first anomaly of a key or a node, and some anomalies end the cluster. So the episodes
+    after the last one with the anomaly are no misses, and do not count.
+    """
+    summary = outcome.summary
+    if summary.verdict not in ("valid", "invalid") or not summary.store:
+        return Tally(failures=1)
+    if summary.verdict == "valid" and not case.is_repeated:
+        return Tally(Rate(0, 1), Rate(0, 1))
+    folder = RunFolder(Path(summary.store))
+    history = folder.history()
+    played = {each.params.get("episode", 0) for each in history.faults} if case.is_repeated else {0}
+    if not (onsets := goal.onsets(summary, history)):
+        return Tally(Rate(0, len(played)), Rate(0, 1))
+    hit = {each.faults[0].params.get("episode", 0) if each.faults and case.is_repeated else 0 for each in onsets}
+    hit = {max(each, min(played, default=0)) for each in hit}
+    tries = Rate(len(hit), len(hit | {each for each in played if each <= max(hit)}))
+    record = None if is_small(case) else folder.record()
+    found = guesses(Case(case.config, record.schedule.steps), history, onsets[0]) if record else ()
+    is_thin = summary.ops.ok < goal.ok_min or bool(summary.problems)
+    return Tally(tries, Rate(1, 1), 0, is_thin, tries.tries > 1, outcome.config.seed, found)
+
+
+class PoolTrials:
+    """Implements shrinker.Trials.
+
+    Args:
+        pool: stores its runs below `scratch`. They are removed when they have been read.
+        place: of that pool.
+        scratch: a temporary folder.
+        goal, budget: of the search.
+        tell: receives a line for each run.
+
+    Attributes:
+        done: all runs so far.
+    """
+
+    def __init__(
+        self, pool: Pool, place: Place, scratch: Path, goal: Goal, budget: Budget, tell: Callable[[str], None]
+    ) -> None:
+        self.jobs = place.jobs
+        self._pool, self._place, self._scratch = pool, place, scratch
+        self._goal, self._budget, self._tell = goal, budget, tell
+        self._numbers: dict[bytes, int] = {}
+        self._possible: dict[int, bool] = {}
+        self._runs = Counter[int]()
+        self.done = Tally()
+
+    def used(self) -> float:
+        """Return the share of the budget that is over."""
+        return (time.monotonic() - self._budget.start_s) / self._budget.seconds
+
+    def is_possible(self, case: Case) -> bool:
+        """Say whether a case can be run here, and is not much too long for the budget."""
+        if (number := self._number(case)) not in self._possible:
+            try:
+                check_possible(self._config(case), self._place)
+                fits = case.config.time_limit_s <= max(self._budget.seconds / 2, 2 * RUN_S)
+                self._possible[number] = fits or is_simulated(case.config)
+            except UsageError:
+                self._possible[number] = False
+        return self._possible[number]
+
+    def run(self, cases: Sequence[Case]) -> Iterator[tuple[Case, Tally]]:
+        """Do one run of each case.
+
+        Raises:
+            Interrupted: a signal came.
+            GaveUp: none of the first runs could be judged.
+        """
+        configs = [self._next_config(case) for case in cases]
+        for outcome in self._pool.in_order(configs, self._budget.start_s + self._budget.seconds):
+            case = next(case for case in cases if self._config(case).schedule == outcome.config.schedule)
+            tally = self._read(case, outcome)
+            if tally.runs.hits or not self._pool.is_stopped:
+                self.done = self.done.plus(tally)
+                self._tell(f"{self.done.total:>4}  {_result(tally, outcome.summary):<9} {case}")
+                yield case, tally
+            if self.done.failures == self.done.total == GIVE_UP_AFTER:
+                why = outcome.summary.error or "; ".join(outcome.summary.reasons)
+                raise GaveUp(f"none of the first {GIVE_UP_AFTER} runs could be judged: {why}", _HINT)
+        if self._pool.is_stopped:
+            raise Interrupted("a signal came")
+
+    def _read(self, case: Case, outcome: Outcome) -> Tally:
+        try:
+            return tally_of(case, self._goal, outcome)
+        except HistoryError:
+            return Tally(failures=1)
+        finally:
+            if (store := outcome.summary.store) and Path(store).resolve().is_relative_to(self._scratch.resolve()):
+                shutil.rmtree(store, ignore_errors=True)
+
+    def _number(self, case: Case) -> int:
+        return self._numbers.setdefault(case.key(), len(self._numbers))
+
+    def _config(self, case: Case) -> RunConfig:
+        if not (path := self._scratch / f"{self._number(case)}.toml").exists():
+            RunFolder(self._scratch).write(path.name, case.schedule())
+        return kind_of(case.config).respelled(replace(case.config, schedule=str(path)))
+
+    def _next_config(self, case: Case) -> RunConfig:
+        """A real cluster keeps its seed. A simulated one would do the same again, so it gets the following seeds."""
+        config, number = self._config(case), self._number(case)
+        self._runs[number] += 1
+        return replace(config, seed=config.seed + self._runs[number] - 1) if is_simulated(config) else config
+
+
+_HINT: Final = "replay the stored run, or try fewer --jobs"
+
+
+def _result(tally: Tally, summary: Summary) -> str:
+    if tally.failures:
+        return "error" if summary.verdict == "invalid" else summary.verdict
+    return "other" if summary.anomalies and not tally.runs.hits else str(tally.tries)
+
+
+def check_possible(config: RunConfig, place: Place) -> None:
+    """Raise UsageError if a run is not possible in this place."""
+    with place.checking():
+        kind_of(config).check(config)
