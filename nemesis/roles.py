@@ -1,6 +1,7 @@
 """Families on the nodes of one role, for runs that have workers and a server: `kill-worker` is `kill` on a worker.
 
-Every family that fits any node has these two forms. Only workers have `stop-worker` and `cancel`.
+Every family that fits any node has these two forms. Only workers have `stop-worker` and `cancel`. Only a
+server that is a cluster has `partition-server`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
@@ -23,13 +24,14 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.measure import PAUSE_S, NothingToHit, require_running, signal_servers, states, until
-from kingslayer.nemesis.targets import Params, TargetParams, pick
+from kingslayer.nemesis.targets import Params, Target, TargetParams, pick
 from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, Worker, WorkerGroup
 from kingslayer.text.short_forms import plain
 
 SERVER: Final = "server"
 """The name of the one node with that role."""
 KILL_SERVER: Final = "kill-server"
+PARTITION_SERVER: Final = "partition-server"
 STOP_WORKER: Final = "stop-worker"
 CANCEL: Final = "cancel"
 GRACE_S: Final = 90.0
@@ -37,9 +39,25 @@ GRACE_S: Final = 90.0
 
 
 class ServerParams(Params, frozen=True, omit_defaults=True):
-    """Parameters of a fault on the one server: those of the family, if it has more than a target."""
+    """Parameters of a fault on the server.
+
+    Attributes:
+        params: of the family, if it has more than a target.
+        target, nodes, otherwise: as in TargetParams, if the server is a cluster.
+    """
 
     params: dict[str, Any] = msgspec.field(default_factory=dict)
+    target: Target = "one"
+    nodes: tuple[str, ...] = (SERVER,)
+    otherwise: str = ""
+
+
+@runtime_checkable
+class Recovers(Protocol):
+    """Servers that need time after a fault until they serve again."""
+
+    async def recovered(self) -> None:
+        """Wait until they do."""
 
 
 def on_role(family: Family, role: Role) -> Family:
@@ -49,7 +67,9 @@ def on_role(family: Family, role: Role) -> Family:
         return _of_workers(f"{family.name}-{role}", family.effects, partial(_OnWorker, family), choose)
 
     def build(group: NodeGroup[BasicNode], given: ServerParams) -> Fault:
-        return family.make(group, given.params | {"target": "one", "nodes": [SERVER]})
+        target = {"target": "one", "nodes": given.nodes} if family.fits_any_node else {}
+        fault = family.make(group, given.params | target)
+        return _UntilRecovered(fault, group) if isinstance(group, Recovers) else fault
 
     return replace(
         family,
@@ -59,8 +79,41 @@ def on_role(family: Family, role: Role) -> Family:
         build=build,
         cluster_wide=True,
         role=role,
-        wording=Wording(partial(sentences.listing, where="")),
+        wording=Wording(_describe_server) if family.fits_any_node else _without_params(family.wording),
     )
+
+
+def _describe_server(fault: FaultWindow) -> str:
+    """Return the parameters, and the nodes if the server has several."""
+    return sentences.listing(fault, where=None if "target" in fault.params else "")
+
+
+def _without_params(wording: Wording) -> Wording:
+    """Return the wording of a family for faults that have its parameters under `params`."""
+
+    def describe(fault: FaultWindow) -> str:
+        params = {name: value for name, value in fault.params.items() if name not in ("params", "nodes")}
+        return wording.fault(replace(fault, params=params | fault.params.get("params", {})))
+
+    return wording._replace(fault=describe)
+
+
+class _UntilRecovered:
+    """A fault of a cluster that lasts until the cluster serves again."""
+
+    def __init__(self, fault: Fault, servers: Recovers) -> None:
+        self._fault, self._servers = fault, servers
+
+    async def inject(self) -> dict[str, Any]:
+        return await self._fault.inject()
+
+    async def verify(self) -> dict[str, Any]:
+        return await self._fault.verify()
+
+    async def heal(self) -> dict[str, Any]:
+        evidence = await self._fault.heal()
+        await self._servers.recovered()
+        return evidence
 
 
 def _point(random: Random, params: dict[str, Any]) -> Point:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal
 
 import msgspec
 
 from kingslayer.api.nodes import BasicNode
-from kingslayer.api.protocols import NodeGroup
+from kingslayer.api.protocols import NodeGroup, NodeStatus
 
 Target = Literal["one", "minority", "majority", "all", "leader", "all-but-leader"]
 
@@ -84,6 +85,15 @@ def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> tuple[Ta
     if target == "all-but-leader":
         return target, tuple(nodes), next(node for node in nodes if node not in chosen)
     return target, tuple(sorted(chosen, key=nodes.index)), ""
+
+
+def leader_in(answers: Iterable[object]) -> str | None:
+    """Return the leader that most of the statuses among some answers name in the newest term; None if none does."""
+    known = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
+    if not known:
+        return None
+    newest = max(status.term or 0 for status in known)
+    return Counter(status.leader for status in known if (status.term or 0) == newest).most_common(1)[0][0]
 
 
 def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[tuple[str, ...], str]:

@@ -38,9 +38,13 @@ class Daemon:
         Raises:
             OSError: it cannot be executed.
         """
-        if self._folder and not self._started:  # somebody must be there to remove it while the command is dead
-            await self._supervise(())
+        await self.guard()
         self.current = await self._supervise(self._argv)
+
+    async def guard(self) -> None:
+        """Let a supervisor look after the folder from now on, also while the command does not run."""
+        if self._folder and not self._started:
+            await self._supervise(())
 
     async def wait(self) -> int:
         """Wait until the command has ended, and return its exit code."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 import struct
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -64,6 +65,8 @@ class Relay:
         targets: hosts and ports of the server.
         ip: an address of this host for the relay alone, on which it has the same ports as the targets. Without it, the
             relay takes free ports of 127.0.0.1.
+        aliases: for hosts of the targets, each one's own `ip`, with as many characters. The relay also writes it into
+            answers in place of the host, so that a client that is sent to another node stays with this relay.
 
     Attributes:
         targets: new connections go to these.
@@ -73,10 +76,13 @@ class Relay:
         hits: how many connections the last trouble has hit, by route.
     """
 
-    def __init__(self, targets: Sequence[tuple[str, int]], ip: str = "") -> None:
+    def __init__(self, targets: Sequence[tuple[str, int]], ip: str = "", aliases: Mapping[str, str] = {}) -> None:
         self.targets = [*targets]
         self.ip = ip or LOOPBACK
-        self.ports = [port if ip else 0 for _, port in targets]
+        self.ports = [port if ip or host in aliases else 0 for host, port in targets]
+        self._ips = [aliases.get(host, self.ip) for host, _ in targets]
+        self._aliases = {host.encode(): alias.encode() for host, alias in aliases.items()}
+        self._hosts = re.compile(rb"(?:%s)(?!\d)" % b"|".join(map(re.escape, self._aliases)))
         self.carried: Counter[int] = Counter()
         self.accepted: Counter[int] = Counter()
         self.refused: Counter[int] = Counter()
@@ -94,7 +100,7 @@ class Relay:
     async def start(self) -> None:
         """Listen."""
         for route, port in enumerate(self.ports):
-            self._servers.append(await asyncio.start_server(partial(self._serve, route), self.ip, port))
+            self._servers.append(await asyncio.start_server(partial(self._serve, route), self._ips[route], port))
             self.ports[route] = self._servers[-1].sockets[0].getsockname()[1]
 
     async def stop(self) -> None:
@@ -130,6 +136,8 @@ class Relay:
 
     def passing(self, connection: Connection, direction: Direction, data: bytes) -> bytes:
         """Return what is forwarded of a piece of data. A subclass may look at it."""
+        if self._aliases and direction == "answers":
+            return self._hosts.sub(lambda found: self._aliases[found[0]], data)
         return data
 
     async def _serve(self, route: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -31,6 +31,7 @@ class Way(NamedTuple):
 
     targets: Sequence[tuple[str, int]]
     ip: str = ""
+    aliases: Mapping[str, str] = {}
 
 
 class Usage(NamedTuple):
@@ -99,7 +100,7 @@ class RelayLink:
         """Listen until the stack is closed."""
         echo = await asyncio.start_server(self._echo, LOOPBACK, 0)
         stack.callback(echo.close)
-        self._relay = Relay([*self._way.targets, echo.sockets[0].getsockname()], self._way.ip)
+        self._relay = Relay([*self._way.targets, echo.sockets[0].getsockname()], self._way.ip, self._way.aliases)
         stack.push_async_callback(self._relay.stop)
         await self._relay.start()
 

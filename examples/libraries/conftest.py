@@ -1,9 +1,11 @@
 """What the examples share: servers from Debian or conda-forge, and the mark `finds` for an expected anomaly."""
 
+import json
 import os
 import signal
 import socket
 import subprocess
+import sys
 import time
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -19,6 +21,7 @@ from kingslayer.clusters.systems.redis import install as redis
 from kingslayer.clusters.systems.zookeeper import install as zookeeper
 
 START_S = 90
+COMMAND = "from kingslayer.harness.cli.main import main; main()"
 
 
 class Server(NamedTuple):
@@ -72,6 +75,19 @@ def etcd_server(tmp_path):
     options += ["--listen-client-urls", f"http://{address}", "--advertise-client-urls", f"http://{address}"]
     options += ["--heartbeat-interval", 50, "--election-timeout", 500]
     return Server(address, command_of(etcd.install("3.5.30"), options))
+
+
+@pytest.fixture
+def verdict_of(request):
+    """A function that runs a description of the test's folder, and returns its first anomaly, or else its verdict."""
+
+    def run(file, *flags):
+        command = [sys.executable, "-c", COMMAND, "run", file, *flags, "--json"]
+        done = subprocess.run(command, cwd=request.path.parent, stdout=subprocess.PIPE, check=False)
+        summary = json.loads(done.stdout)
+        return summary["anomalies"][0]["kind"] if summary.get("anomalies") else summary["verdict"]
+
+    return run
 
 
 def free_port():

@@ -3,9 +3,11 @@
     python examples/libraries/run.py [NAME | NAME/requirements-X.txt]... [-- options of pytest]
 
 An example is a folder with a test. Each of its files requirements*.txt pins released versions, and gets an environment
-in build/libraries. Behind its own packages it sees those of this Python, and so kingslayer and pytest.
+in build/libraries. Behind its own packages it sees those of this Python, and so kingslayer and pytest. A file
+packages.txt lists what the example needs of Debian; apt installs those that are missing.
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -41,12 +43,23 @@ def environment(pins):
     return python
 
 
+def install_packages(folder):
+    """Install the Debian packages of an example, unless they are there."""
+    names = (folder / "packages.txt").read_text().split() if (folder / "packages.txt").exists() else []
+    if names and subprocess.run(["dpkg", "--status", *names], capture_output=True, check=False).returncode:
+        apt = ["sudo", "apt-get"] if os.getuid() else ["apt-get"]
+        subprocess.run([*apt, "update", "--quiet"], check=True)
+        subprocess.run([*apt, "install", "--yes", "--no-install-recommends", *names], check=True)
+
+
 def passes(pins, options):
     """Run one example in one environment, and return whether each test had its expected verdict."""
     print(f"\n{pins.relative_to(HERE)}", flush=True)
     try:
+        install_packages(pins.parent)
         python = environment(pins)
-    except subprocess.CalledProcessError:
+    except (OSError, subprocess.CalledProcessError) as error:
+        print(error)
         return False
     return subprocess.run([python, "-m", "pytest", "--quiet", *options], cwd=pins.parent, check=False).returncode == 0
 

@@ -14,8 +14,9 @@ import click
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
-from kingslayer.options.config import OPTIONS, RunConfig
+from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
 from kingslayer.options.option import split_names
+from kingslayer.options.settings_files import describes_workers
 from kingslayer.platforms.needs import require_linux, require_posix
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
@@ -40,7 +41,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     """Run a workload against a system under faults, and check the history.
 
     SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; a file that
-    describes your own, by default kingslayer.toml; or a class of your own, such as my_module:MySystem.
+    describes your own, by default kingslayer.toml; or a class of your own, such as my_module:MySystem. A file can
+    also describe the workers of a lock, an election or a job queue: see docs/how-to-programs.md.
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.batch import search
@@ -48,6 +50,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
 
     gc.freeze()
     gc.enable()
+    if describes_workers(file := DESCRIPTION if system is None else system):
+        return _run_workers(file, store, as_json, seconds, flags)
     if seeds is None:
         flags["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
     chosen, console = config(system, flags), output.Console(as_json=as_json)
@@ -58,6 +62,19 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
         say(f'{{"verdict": "valid", "seed": {chosen.seed}, "seeds": {tried}}}' if as_json else "All runs are valid.")
         return 0
     return result.summary.exit_code
+
+
+def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, flags: dict[str, Any]) -> int:
+    """Test the programs of a description. Only the flags that the user has typed replace its keys."""
+    from kingslayer.harness.subjects.described import Described
+
+    if typed := [name for name in ("seeds", "reads") if options.is_typed(name)]:
+        raise UsageError(f"--{typed[0]} cannot be used with the workers of {file}", "leave it out")
+    given = {key: value for key, value in flags.items() if options.is_typed(key)}
+    if seconds is not None:
+        given["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
+    described = Described(file, _values(given), lambda option: option.flag)
+    return described.run(store, output.Console(as_json=as_json)).summary.exit_code
 
 
 def config(system: str | None, flags: dict[str, Any]) -> RunConfig:

@@ -59,8 +59,14 @@ def pytest_configure(config: pytest.Config) -> None:
     """With `--cluster`, choose the system and the backend. The machines start when the first test needs them."""
     if config.option.help or config.option.version or not options.value(config, "--cluster"):
         return
+    from kingslayer.harness.plugin.described import DescribedWorkers, has_workers
     from kingslayer.harness.plugin.session import open_session
 
+    if has_workers(config):
+        config.pluginmanager.register(workers := DescribedWorkers(config), "kingslayer-workers")
+        if config.args_source is not pytest.Config.ArgsSource.ARGS:
+            config.args[:] = [str(workers.path)]
+        return
     session = open_session(config, getattr(config, "workerinput", {}).get(_SEED))
     config.stash[_SESSION] = session
     config.add_cleanup(session.close)

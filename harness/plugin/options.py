@@ -51,10 +51,15 @@ def taken(error: Exception) -> pytest.UsageError:
 
 def value(config: pytest.Config, flag: str) -> str | None:
     """Return an option's value from the command line, else from the ini file, else its default."""
+    given = _given(config, flag)
+    return _DEFAULTS.get(flag) if given is None else given
+
+
+def _given(config: pytest.Config, flag: str) -> str | None:
     given: str | None = config.getoption(flag)
     for name in (flag, *_ALIASES.get(flag, ())):
         given = config.getini(_ini_name(name)) if given is None else given
-    return _DEFAULTS.get(flag) if given is None else given
+    return given
 
 
 def store(config: pytest.Config) -> Path:
@@ -72,7 +77,7 @@ def system(config: pytest.Config) -> str:
     return os.path.relpath(config.rootpath / text) if typed is None and text.endswith(".toml") else text
 
 
-def of_runs(config: pytest.Config) -> dict[str, Any]:
+def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, Any]:
     """Return the values that the session gives to the options of its runs, by key.
 
     Raises:
@@ -80,7 +85,7 @@ def of_runs(config: pytest.Config) -> dict[str, Any]:
     """
     from kingslayer.harness.subjects.cluster.configure import read_options
 
-    given = {key: value(config, option.pytest_flag) for key, option in _OF_RUNS.items()}
+    given = {key: (value if with_defaults else _given)(config, option.pytest_flag) for key, option in _OF_RUNS.items()}
     given["nodes"] = given["nodes"] or None
     return read_options(given, lambda option: option.pytest_flag)
 

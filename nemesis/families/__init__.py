@@ -10,7 +10,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Role
 from kingslayer.api.parts import PARTS
 from kingslayer.nemesis.family import Family, Wording
-from kingslayer.nemesis.roles import ONLY_OF_WORKERS, on_role
+from kingslayer.nemesis.roles import ONLY_OF_WORKERS, PARTITION_SERVER, on_role
 
 FAMILIES: dict[str, Family] = {
     module.name.replace("_", "-"): import_module(f"{__name__}.{module.name}").FAMILY
@@ -28,7 +28,7 @@ def family(name: str) -> Family:
     if found := FAMILIES.get(name) or ONLY_OF_WORKERS.get(name):
         return found
     base, _, role = name.rpartition("-")
-    if base in FAMILIES and FAMILIES[base].fits_any_node and role in tuple(Role):
+    if base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER) and role in tuple(Role):
         return on_role(FAMILIES[base], Role(role))
     raise UsageError(f"there is no nemesis {name!r}", f"choose from {', '.join(FAMILIES)}")
 

@@ -18,8 +18,17 @@ from tests.pages import stage
 from tests.source import ROOT
 from tests.test_docs import PAGES, blocks, samples
 
-IN_REAL_TIME = {"walkthrough.md", "how-to-hunt.md", "how-to-shrink.md", "how-to-functions.md", "how-to-maelstrom.md"}
+IN_REAL_TIME = {
+    "walkthrough.md",
+    "how-to-hunt.md",
+    "how-to-shrink.md",
+    "how-to-functions.md",
+    "how-to-maelstrom.md",
+    "how-to-programs.md",
+}
 """Their output depends on a race or on the machine's speed. So they belong to the soak, and numbers may differ."""
+NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
+"""A file of a package that the page asks its reader to install."""
 FILES = {
     "walkthrough.md": ("kingslayer.toml", "toml"),
     "how-to-functions.md": ("test_queue.py", "python"),
@@ -65,6 +74,8 @@ def prepare(page: Path, folder: Path) -> None:
 )
 def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path) -> None:
     """The samples of a page, one after the other in one folder, end with a verdict and print what the page shows."""
+    if not NEEDS.get(page.name, page).exists():
+        pytest.skip(f"there is no {NEEDS[page.name]}")
     prepare(page, tmp_path)
     environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}", "COLUMNS": "100"}
     in_real_time = page.name in IN_REAL_TIME

@@ -23,6 +23,7 @@ OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
 OF_THE_CLUSTER: Final = ("peers", "others", "first", "count", "here")
 OF_A_MEMBER: Final = ("member.name", "member.ip", "member.index", "member.index0", "member.peer")
 MEMBER_ID: Final = "member.id"
+NAME: Final = r"\A\w[\w.-]{0,39}\Z"
 VERSION: Final = r"\A\w[\w.+-]{0,39}\Z"
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 
@@ -63,7 +64,7 @@ class ClientTable(HttpDefaults, kw_only=True):
 
 
 class _File(msgspec.Struct, kw_only=True):
-    name: Annotated[str, msgspec.Meta(pattern=r"\A\w[\w.-]{0,39}\Z")] | None = None
+    name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
     version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
     options: dict[str, str | int | list[str | int]] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
@@ -163,6 +164,8 @@ def read_description(file: str) -> Description:
         UsageError: it cannot be read, is no TOML, or has a wrong key.
     """
     content = read_toml(Path(file), dict[str, Any], "docs/how-to-describe.md shows such a file")
+    if "workers" in content:
+        raise UsageError(f"{file} describes workers, and no system", "test them with `kingslayer run` or pytest")
     top = table(content, _File, file)
     raw, requests = top.client, {}
     if isinstance(raw, dict):
@@ -180,7 +183,7 @@ def read_description(file: str) -> Description:
     found = Description(
         file=file,
         folder=path.parent.resolve(),
-        name=top.name or (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server",
+        name=top.name or default_name(file),
         version=top.version,
         defaults={name: str(values[0]) for name, values in listed.items()},
         info=_info(top, server, client, requests.get("register")),
@@ -197,6 +200,12 @@ def read_description(file: str) -> Description:
     _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
     _check_patterns(found.server.log_excuses, found.where("server", "log_excuses"))
     return found
+
+
+def default_name(file: str) -> str:
+    """Return the name of what a description without the key `name` describes."""
+    path = Path(file).absolute()
+    return (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server"
 
 
 def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:

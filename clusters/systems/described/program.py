@@ -47,7 +47,9 @@ class Command(NamedTuple):
     source: str
 
 
-class _Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """The line with which a program answers a request."""
+
     type: Literal["ok", "no", "fail", "not_leader", "info", "unsupported"]
     value: Any = msgspec.UNSET
     error: str | None = None
@@ -55,7 +57,7 @@ class _Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     leader: str | None = None
 
 
-_decode: Final = msgspec.json.Decoder(_Answer).decode
+_decode: Final = msgspec.json.Decoder(Answer).decode
 
 
 class _Process(asyncio.SubprocessProtocol):
@@ -71,7 +73,7 @@ class _Process(asyncio.SubprocessProtocol):
         self._stdout, self._stderr = bytearray(), b""
         self._unsent = first
         self._over, self._exited, self._silent = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self._answer: _Answer | None = None
+        self._answer: Answer | None = None
         self._answered = asyncio.Event()
         self._broken: Exception | None = None
         self.life = asyncio.create_task(self._live())
@@ -81,7 +83,7 @@ class _Process(asyncio.SubprocessProtocol):
         """Whether the program has ended, or is being killed."""
         return self._over.is_set()
 
-    async def answer(self) -> _Answer:
+    async def answer(self) -> Answer:
         """Wait for the answer to the last request.
 
         Raises:
@@ -94,7 +96,7 @@ class _Process(asyncio.SubprocessProtocol):
         assert self._answer is not None
         return self._answer
 
-    async def ask(self, request: bytes) -> _Answer:
+    async def ask(self, request: bytes) -> Answer:
         """Send a request, and return its answer. The answer to a request that was cancelled is dropped first."""
         await self.answer()
         assert self._transport is not None
@@ -139,11 +141,9 @@ class _Process(asyncio.SubprocessProtocol):
 
     def _take(self, line: bytes) -> None:
         try:
-            answer = _decode(line)
-        except (ValueError, RecursionError) as error:
-            self._break(
-                f"printed {shown(line)!r}, which is not a valid answer ({str(error).replace('`', '')})", PROTOCOL
-            )
+            answer = answer_in(line)
+        except ValueError as error:
+            self._break(str(error), PROTOCOL)
             return
         if self._answered.is_set():
             self._break(f"printed {shown(line)!r} without a request", PROTOCOL)
@@ -234,7 +234,7 @@ class ProgramChannel:
             answer = await process.answer()
             if taken and answer.type != "ok":
                 answer = await process.ask(request)
-            _result(answer)
+            result_of(answer)
             self._process = process
         except Unsupported:
             what = f"{self.source} does not support the facet {self._facet}"
@@ -277,13 +277,31 @@ class ProgramChannel:
             raise Definite("the client is not open")
         tell("request", line := self._line(name, arguments))
         tell("answer", answer := await self._process.ask(line))
-        return _result(answer)
+        return result_of(answer)
 
     def _line(self, name: str, arguments: Mapping[str, Any]) -> bytes:
         return msgspec.json.encode({"facet": self._facet, "f": name, **arguments}) + b"\n"
 
 
-def _result(answer: _Answer) -> Any:
+def answer_in(line: bytes) -> Answer:
+    """Return the answer in a line.
+
+    Raises:
+        ValueError: there is none. The text says what the program did: "printed …".
+    """
+    try:
+        return _decode(line)
+    except (ValueError, RecursionError) as error:
+        why = str(error).replace("`", "")
+        raise ValueError(f"printed {shown(line)!r}, which is not a valid answer ({why})") from None
+
+
+def result_of(answer: Answer) -> Any:
+    """Return the value of an answer, or msgspec.UNSET.
+
+    Raises:
+        OpError, Unsupported: its type is not ok.
+    """
     if answer.type == "ok":
         return answer.value
     if answer.type == "unsupported":

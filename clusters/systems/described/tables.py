@@ -13,32 +13,34 @@ from kingslayer.api.errors import UsageError
 
 T = TypeVar("T", bound=msgspec.Struct)
 
+PAGE = "docs/reference-description.md"
 _TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", "object": "a table", "array": "a list"}
 
 
-def table(raw: Any, kind: type[T], where: str) -> T:
+def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
     """Return a table as a struct.
 
     Args:
         raw: as tomllib read it.
         kind: the struct. Its fields are the keys that the table may have.
         where: the file and the table, for messages.
+        page: of the manual that explains the table.
 
     Raises:
         UsageError: a key is unknown or missing, or a value has a wrong type.
     """
     fields = msgspec.structs.fields(kind)
     keys = [field.name for field in fields]
-    require_keys(raw, keys, [field.name for field in fields if field.required], where)
+    require_keys(raw, keys, [field.name for field in fields if field.required], where, page)
     try:
         return msgspec.convert(raw, kind)
     except msgspec.ValidationError as error:
         what, _, key = str(error).replace(" | null", "").partition(" - at `$.")
         what = re.sub(r"`([^`]*)`", lambda types: _in_words(types[1]), what[0].lower() + what[1:])
-        raise UsageError(f"{where} {key.rstrip('`')}: {what}", "see docs/reference-description.md") from None
+        raise UsageError(f"{where} {key.rstrip('`')}: {what}", f"see {page}") from None
 
 
-def require_keys(raw: Any, known: Collection[str], required: Collection[str], where: str) -> None:
+def require_keys(raw: Any, known: Collection[str], required: Collection[str], where: str, page: str = PAGE) -> None:
     """Check that something is a table, with only the known keys and all required ones.
 
     Raises:
@@ -49,7 +51,7 @@ def require_keys(raw: Any, known: Collection[str], required: Collection[str], wh
     for key in raw:
         require_known(key, known, f"{where} has an unknown key {key!r}")
     if missing := [key for key in required if key not in raw]:
-        raise UsageError(f"{where} lacks {', '.join(missing)}", "add it: see docs/reference-description.md")
+        raise UsageError(f"{where} lacks {', '.join(missing)}", f"add it: see {page}")
 
 
 def require_known(word: str, known: Collection[str], message: str) -> None:

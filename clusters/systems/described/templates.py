@@ -84,7 +84,7 @@ def fill_word(word: str, values: Values) -> Sequence[str]:
     return values[word[1:-1]] if word in LISTS else [fill(word, values)]
 
 
-def words_of(command: str | list[str], where: str) -> list[str]:
+def words_of(command: str | list[str], where: str, env_hint: str = "set variables with the key env") -> list[str]:
     """Split a command into words as a shell would, before any value is put in. No shell runs it.
 
     Raises:
@@ -101,7 +101,7 @@ def words_of(command: str | list[str], where: str) -> list[str]:
     if isinstance(command, str) and (operators := [word for word in words if _SHELL.fullmatch(word)]):
         raise UsageError(f"{where} has {operators[0]}, but no shell runs it", "put the commands into a script")
     if re.match(r"\w+=", words[0]):
-        raise UsageError(f"{where} begins with {words[0]}, but no shell runs it", "set variables with the key env")
+        raise UsageError(f"{where} begins with {words[0]}, but no shell runs it", env_hint)
     return words
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -51,6 +50,7 @@ from kingslayer.harness.subjects.cluster.client_processes import Hosts
 from kingslayer.harness.subjects.cluster.client_processes.child import Address
 from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.harness.subjects.cluster.team_facets import facet_factory
+from kingslayer.nemesis.targets import leader_in
 from kingslayer.options.config import RunConfig
 
 READY_POLL_S: Final = 0.05
@@ -340,13 +340,7 @@ class Cluster:
         """Return the leader that most nodes name in the newest term; None if no node names one."""
         if not self.has_status:
             return None
-        answers = await asyncio.gather(*(self.status(name) for name in self.names), return_exceptions=True)
-        known = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
-        if not known:
-            return None
-        newest = max(status.term or 0 for status in known)
-        votes = Counter(status.leader for status in known if (status.term or 0) == newest)
-        return votes.most_common(1)[0][0]
+        return leader_in(await asyncio.gather(*map(self.status, self.names), return_exceptions=True))
 
     async def why_silent(self, name: str) -> str:
         """Look once whether a node serves. Return why it does not; empty if it does.

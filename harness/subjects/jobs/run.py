@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
@@ -12,8 +11,9 @@ from typing import Any
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.jobs.criteria import PROMISES, Promise, Settings
-from kingslayer.harness.subjects.jobs.subject import ADDRESS, Queue
+from kingslayer.harness.subjects.jobs.subject import Queue
 from kingslayer.harness.subjects.shared import checks
+from kingslayer.harness.subjects.shared.commands import ADDRESS, words_of
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.variation import varied
 from kingslayer.history.op import JOBS
@@ -69,7 +69,7 @@ class JobQueue:
         __tracebackhide__ = True
         return checks.complete(lambda: self._subject(promises), depth=1)
 
-    def _subject(self, promises: Sequence[Promise]) -> tuple[Queue, Path]:
+    def _subject(self, promises: Sequence[Promise], name: str = "") -> tuple[Queue, Path]:
         if (wrong := [each for each in promises if each not in PROMISES]) or not promises:
             what = f"there is no promise {wrong[0]!r}" if promises else "check needs a promise"
             raise UsageError(f"{what}: choose from {', '.join(map(repr, PROMISES))}")
@@ -77,7 +77,7 @@ class JobQueue:
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
         values, command = checks.read_arguments(self), self._command()
         workload = "-and-".join(promises).replace(" ", "-")
-        given = checks.config_of(JOBS, _name_of(command), workload, values, 20.0 if values["faults"] else 5.0)
+        given = checks.config_of(JOBS, name or _name_of(command), workload, values, 20.0 if values["faults"] else 5.0)
         config, store = varied(given, self.store)
         workers = tuple(f"w{number + 1}" for number in range(config.concurrency))
         settings = Settings(tuple(promises), workers, float(self.patience), float(self.longest_job))
@@ -86,15 +86,17 @@ class JobQueue:
         return Queue(self.submit, command, config, settings, server, may_go_on), Path(store)
 
     def _command(self) -> list[str]:
-        try:
-            words = shlex.split(self.worker) if isinstance(self.worker, str) else [*map(str, self.worker)]
-        except (ValueError, TypeError) as error:
-            raise UsageError(f"the worker's command is not a valid command line: {error}") from None
-        if not words:
-            raise UsageError("the worker's command is empty")
+        words = words_of(self.worker, "the worker's command")
         if self.server is None and any(ADDRESS in word for word in words):
             raise UsageError(f'the worker\'s command has {ADDRESS}, but there is no server: give server="host:port"')
         return words
+
+
+def queue_of(queue: JobQueue, promises: Sequence[Any], name: str, cwd: Path) -> tuple[Queue, Path]:
+    """Return the subject of a check and its store, for a caller that does the run itself."""
+    subject, store = queue._subject(promises, name)  # noqa: SLF001 - the class is public, and its subject is not
+    subject.cwd = cwd
+    return subject, store
 
 
 def _name_of(command: Sequence[str]) -> str:

@@ -34,20 +34,18 @@ from kingslayer.harness.subjects.jobs.runs import ASK_S, WARM_UP, Runs
 from kingslayer.harness.subjects.jobs.submitter import Submitter
 from kingslayer.harness.subjects.jobs.workers import WorkerProcess
 from kingslayer.harness.subjects.shared.checks import current_test
+from kingslayer.harness.subjects.shared.commands import SERVER, last_words
 from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
 from kingslayer.harness.subjects.shared.served import FolderOf, Served, nemesis_of, server_faults, serving
-from kingslayer.harness.subjects.shared.server import Server
+from kingslayer.harness.subjects.shared.server import Address, Server, addressed
+from kingslayer.harness.subjects.shared.server_cluster import cluster_of
 from kingslayer.history.op import CLIENT, ENDED, Call
 from kingslayer.job import WORKER
 from kingslayer.nemesis.roles import CANCEL, STOP_WORKER
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.platforms.needs import require_linux
-from kingslayer.reports.words import cut
 
-ADDRESS: Final = "{address}"
-SERVER: Final = "KINGSLAYER_SERVER"
-"""A worker finds its address in place of ADDRESS in its command, and in this variable of its environment."""
 START_S: Final = 45.0
 """How long a worker may take from its start to its first job."""
 FAULT_SHARE: Final = 0.6
@@ -65,6 +63,7 @@ class Queue(Subject):
         settings: what else the user gave.
         server: of the queue; None if it has none.
         may_go_on: whether the time limit grows until each fault has had its turns.
+        cwd: the folder in which the workers run; by default the current one.
     """
 
     submit: Callable[..., Any]
@@ -73,11 +72,13 @@ class Queue(Subject):
     settings: Settings
     server: Server | None
     may_go_on: bool = False
+    cwd: Path | None = None
     has_workers = True
 
     def __post_init__(self) -> None:
         require_linux("a test of a job queue")
         self.test = current_test()
+        self._cluster = cluster_of(self.server, self.config.seed)
 
     def name(self) -> str:
         """Return the name of the queue, and what is checked."""
@@ -97,14 +98,14 @@ class Queue(Subject):
         workers.pause_s = lasts_s
         async with AsyncExitStack() as stack:
             if self.server:
-                serve = serving(self.server, [CLIENT, *names], FolderOf(run))
+                serve = serving(self.server, [CLIENT, *names], FolderOf(run), self._cluster)
                 self._served = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = self._served.relays
                 self._ledger.traffic = traffic_of(self.schedule, self._served.relays)
             daemons = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
             await stack.enter_async_context(self._runs.listening())
             for name in names:
-                daemon = Daemon(self._command_of(name, path), self._log(name))
+                daemon = Daemon(self._command_of(name, path), self._log(name), cwd=self.cwd)
                 daemons.push_async_callback(daemon.close)
                 workers.nodes[name] = WorkerProcess(name, daemon)
                 stack.callback(asyncio.create_task(self._keep(workers.nodes[name])).cancel)
@@ -113,6 +114,7 @@ class Queue(Subject):
             yield Started(
                 {CLIENT: "submits jobs"} | dict.fromkeys(names, "a worker"),
                 nemesis_of(workers, self._served) if self.schedule.steps else None,
+                versions=self._cluster.versions if self._cluster else {},
                 settings=msgspec.to_builtins(self.settings),
             )
 
@@ -120,22 +122,23 @@ class Queue(Subject):
         known = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
         known |= {STOP_WORKER: "", CANCEL: "the queue calls its jobs, and not kingslayer"}
         config = replace(self.config, nemesis=tuple(chosen(self.config.nemesis, known)))
-        self.config, self.schedule = planned(config, slots, lasts_s, may_go_on=self.may_go_on)
+        self.config, self.schedule = planned(config, slots, lasts_s, may_go_on=self.may_go_on, server=self.server)
 
     def _path(self) -> str:
         """Return the PATH of the workers. It begins with the programs of this Python, as if that were activated."""
         path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
-        if not shutil.which(self.command[0], path=path):
-            raise UsageError(f"the workers cannot start: there is no program {self.command[0]!r}")
+        program = self.command[0]
+        if not shutil.which(Path(self.cwd or "").absolute() / program if "/" in program else program, path=path):
+            raise UsageError(f"the workers cannot start: there is no program {program!r}")
         return path
 
-    def _address(self, slot: str) -> list[str]:
+    def _address(self, slot: str) -> list[Address]:
         return [self._served.address(slot)] if self._served else []
 
     def _command_of(self, name: str, path: str) -> list[str]:
         words, variables = self.command, [f"PATH={path}", f"{WORKER}={name}"]
         for address in self._address(name):
-            words = [word.replace(ADDRESS, address) for word in words]
+            words = addressed(words, address)
             variables.append(f"{SERVER}={address}")
         return ["env", *variables, *words]
 
@@ -156,8 +159,8 @@ class Queue(Subject):
             raise ContractError(f"the worker {name} {how_ended(code)} before its first job{self._last_words(name)}")
 
     def _last_words(self, name: str) -> str:
-        lines = self._log(name).read_text(errors="replace").strip().splitlines()
-        return f": {cut(lines[-1].strip(), 200)} (see {self._log(name)})" if lines else ""
+        said = last_words(self._log(name).read_bytes())
+        return said and f"{said} (see {self._log(name)})"
 
     async def _warm_up(self) -> None:
         """Submit jobs until each worker has run one. Some may stand by, so the others wait for the patience only.

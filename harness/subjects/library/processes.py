@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import sys
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
@@ -21,6 +22,7 @@ from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.harness.subjects.library import fork_server
 from kingslayer.harness.subjects.library.fork_server import GoOn, Modules, Request
 from kingslayer.harness.subjects.library.instance import Recipe
+from kingslayer.harness.subjects.shared.server import Address
 from kingslayer.harness.subjects.shared.traps import Trap
 
 START_S: Final = 120.0
@@ -30,17 +32,50 @@ PROGRAM: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {fork_server.__n
 REMEDY: Final = "make its locks and connections in __init__ or at the top of a module, or leave out processes=True"
 
 
-class Process:
-    """One worker's process, with the methods of its Instance.
+class Process(ABC):
+    """One worker's process, with the methods of an Instance.
 
     Attributes:
         has_ended: it was killed, or has ended by itself.
         on_end: is called at that time, with whether it was killed.
     """
 
-    def __init__(self, pid: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.pid, self.has_ended = pid, False
+    def __init__(self) -> None:
+        self.has_ended = False
         self.on_end: Callable[[bool], None] = lambda _: None
+
+    @abstractmethod
+    async def open(self, name: str, *address: str) -> Any:
+        """See Instance.open."""
+
+    @abstractmethod
+    async def close(self) -> Any:
+        """See Instance.close."""
+
+    @abstractmethod
+    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> Any:
+        """See Instance.call. It raises Indefinite if the process has ended."""
+
+    @abstractmethod
+    def signal(self, number: int) -> None:
+        """Send a signal to the process and its children."""
+
+    @abstractmethod
+    def state(self) -> str:
+        """Return running, paused or dead."""
+
+    def _end(self, is_killed: bool) -> None:
+        if not self.has_ended:
+            self.has_ended = True
+            self.on_end(is_killed)
+
+
+class _Forked(Process):
+    """A process of the fork server, with an Instance in it."""
+
+    def __init__(self, pid: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        super().__init__()
+        self.pid = pid
         self._writer, self._numbers = writer, itertools.count()
         self._waiting: dict[int, asyncio.Queue[Answer]] = {}
         self._reader = asyncio.create_task(self._read(reader))
@@ -110,23 +145,22 @@ class Process:
 
     def _end(self, is_killed: bool) -> None:
         if not self.has_ended:
-            self.has_ended = True
             error = Indefinite("the worker was killed") if is_killed else ClientError("its process has ended by itself")
             for number, answers in self._waiting.items():
                 answers.put_nowait(Answer(number, error=error))
-            self.on_end(is_killed)
+        super()._end(is_killed)
 
 
 class ForkServer:
-    """Starts and removes the workers' processes. See fork_server.py."""
+    """Starts and removes the workers' processes. Implements slots.Starter; see fork_server.py."""
 
     def __init__(self, control: socket.socket, name: str, recipe: bytes) -> None:
         self._control, self._name = control, name
         self._load = (_own_modules(), recipe)
-        self.processes: set[Process] = set()
+        self.processes: set[_Forked] = set()
 
-    async def start(self) -> Process:
-        """Return a new process that has imported the user's code.
+    async def start(self, slot: str, address: Address | None) -> Process:
+        """Return a new process that has imported the user's code. It gets its name and address with `open`.
 
         Raises:
             UsageError: it cannot import that code.
@@ -143,22 +177,25 @@ class ForkServer:
             raise ClusterError(f"a worker's process did not start: {why}", "its own error is printed above") from None
         return process
 
+    async def ready(self) -> None:
+        """Do nothing: a process is ready when `start` returns."""
+
     def remove(self, process: Process) -> None:
         """Kill a process with its children, and forget it."""
-        if process in self.processes:
+        if isinstance(process, _Forked) and process in self.processes:
             self.processes.remove(process)
             process.signal(signal.SIGKILL)
             process.disconnect()
             with suppress(OSError):
                 self._control.send(b"%d" % process.pid)
 
-    async def _fork(self) -> Process:
+    async def _fork(self) -> _Forked:
         ours, theirs = socket.socketpair()
         reader, writer = await asyncio.open_connection(sock=ours)
         try:
             with theirs:
                 socket.send_fds(self._control, [b"fork"], [theirs.fileno()])
-            process = Process(await decode(reader), reader, writer)
+            process = _Forked(await decode(reader), reader, writer)
         except BaseException:
             writer.transport.abort()
             raise

@@ -149,3 +149,8 @@ class Workers:
                 raise UsageError(
                     f"{each!r} is not valid in refusals: give exception classes, or parts of their messages"
                 )
+
+
+def library_of(workers: Workers, kind: Kind) -> tuple[Library, Path]:
+    """Return the subject of a check and its store, for a caller that does the run itself."""
+    return workers._subject(kind)  # noqa: SLF001 - the class is public, and its subject is not

@@ -3,9 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Protocol
 
 from kingslayer.harness.subjects.library.instance import Instance, Recipe
-from kingslayer.harness.subjects.library.processes import ForkServer, Process
+from kingslayer.harness.subjects.library.processes import Process
+from kingslayer.harness.subjects.shared.server import Address
+
+
+class Starter(Protocol):
+    """Makes the processes of workers."""
+
+    async def start(self, slot: str, address: Address | None) -> Process:
+        """Return a new process for a slot."""
+
+    async def ready(self) -> None:
+        """Wait until the first processes of all slots can work."""
+
+    def remove(self, process: Process) -> None:
+        """Kill a process with its children."""
 
 
 class Slot:
@@ -15,12 +30,12 @@ class Slot:
         name: such as "w3".
         address: what its workers get in place of the server's address; None without a server.
         recipe: makes its objects.
-        fork_server: makes a process for each of them; None if they live in this process.
+        starter: makes a process for each of them; None if they live in this process.
     """
 
-    def __init__(self, name: str, address: str | None, recipe: Recipe, fork_server: ForkServer | None) -> None:
+    def __init__(self, name: str, address: Address | None, recipe: Recipe, starter: Starter | None) -> None:
         self.name, self.address = name, address
-        self._recipe, self._fork_server = recipe, fork_server
+        self._recipe, self._starter = recipe, starter
         self._process: Process | None = None
         self._starting: asyncio.Task[None] | None = None
         self._is_left = False
@@ -39,7 +54,7 @@ class Slot:
 
     async def take(self) -> Instance | Process:
         """Return a new worker, whose object is not made yet. This waits for the heal of a fault."""
-        if self._fork_server is None:
+        if self._starter is None:
             return Instance(self._recipe)
         while self._process is None or self._process.has_ended or self.is_hit:
             await self._healthy.wait()
@@ -55,10 +70,10 @@ class Slot:
 
     async def prepare(self) -> None:
         """Start a process if the slot needs one. The start goes on if this is cancelled."""
-        if self._fork_server is not None and (self._process is None or self._process.has_ended or self._is_left):
+        if self._starter is not None and (self._process is None or self._process.has_ended or self._is_left):
             if self._starting is None or self._starting.done():
                 self._remove()
-                self._starting = asyncio.create_task(self._start(self._fork_server))
+                self._starting = asyncio.create_task(self._start(self._starter))
                 self._starting.add_done_callback(lambda task: task.cancelled() or task.exception())
             await asyncio.shield(self._starting)
 
@@ -83,10 +98,10 @@ class Slot:
             self._starting.cancel()
             await asyncio.wait([self._starting])
 
-    async def _start(self, fork_server: ForkServer) -> None:
-        self._process = await fork_server.start()
+    async def _start(self, starter: Starter) -> None:
+        self._process = await starter.start(self.name, self.address)
 
     def _remove(self) -> None:
         process, self._process, self._is_left = self._process, None, False
-        if process is not None and self._fork_server is not None:
-            self._fork_server.remove(process)
+        if process is not None and self._starter is not None:
+            self._starter.remove(process)

@@ -6,7 +6,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import cycle
@@ -32,15 +32,17 @@ from kingslayer.harness.subjects.library.client import FunctionClient, Shared
 from kingslayer.harness.subjects.library.criteria import criteria, reach
 from kingslayer.harness.subjects.library.instance import CAMPAIGN, MISTAKES, Recipe
 from kingslayer.harness.subjects.library.processes import forking
+from kingslayer.harness.subjects.library.programs import Program, launching
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
 from kingslayer.harness.subjects.library.real_clocks import refusing_real_clocks
-from kingslayer.harness.subjects.library.slots import Slot
+from kingslayer.harness.subjects.library.slots import Slot, Starter
 from kingslayer.harness.subjects.library.work import Work, newcomers
 from kingslayer.harness.subjects.shared.checks import current_test
 from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
 from kingslayer.harness.subjects.shared.served import FolderOf, nemesis_of, server_faults, serving
 from kingslayer.harness.subjects.shared.server import Server
+from kingslayer.harness.subjects.shared.server_cluster import cluster_of
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import RUN
@@ -52,6 +54,8 @@ from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.platforms.needs import require_linux
 
 INTERVAL_MIN_S: Final = 1.0
+CLUSTER_INTERVAL_S: Final = 6.0
+"""The least one if the server is a cluster: a failover and a restart must fit in."""
 RETRY_S: Final = 0.2
 RECORD_LOCK: Final = "this looks like a POSIX record lock, which does not separate threads: give processes=True"
 
@@ -98,6 +102,7 @@ class Library(Subject):
         if self.in_processes:
             require_linux("a worker in a process of its own")
         self.test = current_test()
+        self._cluster = cluster_of(self.server, self.config.seed)
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
         """Return the simulator's event loop if time is virtual."""
@@ -117,16 +122,16 @@ class Library(Subject):
         names = [f"w{number + 1}" for number in range(self.config.concurrency)]
         board = Board(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
         async with AsyncExitStack() as stack:  # what it enters first ends last
-            workers, server, fork_server = WorkerGroup[Slot](lambda: board.holder), None, None
+            workers, server = WorkerGroup[Slot](lambda: board.holder), None
             if self.recipe.is_virtual:
                 stack.enter_context(refusing_real_clocks(run.stop.fail))
             if self.server is not None:
-                server = await unless(run.stop, stack.enter_async_context(serving(self.server, names, FolderOf(run))))
+                serve = serving(self.server, names, FolderOf(run), self._cluster)
+                server = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = server.relays
-            if self.in_processes:
-                fork_server = await stack.enter_async_context(forking(self.config.system, self.recipe))
+            starter = await stack.enter_async_context(self._starting(run))
             for name in names:
-                workers.nodes[name] = Slot(name, server.address(name) if server else None, self.recipe, fork_server)
+                workers.nodes[name] = Slot(name, server.address(name) if server else None, self.recipe, starter)
                 stack.push_async_callback(workers.nodes[name].close)
             methods = self._accept(await unless(run.stop, self._await_methods(workers.nodes[names[0]], board)))
             self._plan(workers, methods)
@@ -134,7 +139,7 @@ class Library(Subject):
                 board.loss_of if self.checked is not ELECTOR else lambda slot: lambda: board.holder != slot
             )
             run.recorder.methods = {"lead": self.checked.required[0]}
-            await unless(run.stop, _prepare(workers))
+            await unless(run.stop, _prepare(workers, starter))
             faults, timeout_s = nemesis_of(workers, server), self.promises.tested_timeout_s
             keeps = cycle(run.random.sample([False, True], 2))
             traffic, watched = traffic_of(self.schedule, server.relays if server else {}), self._watched(methods)
@@ -144,11 +149,19 @@ class Library(Subject):
             yield Started(
                 dict.fromkeys(names, "a worker"),
                 faults if self.schedule.steps else None,
+                versions=self._cluster.versions if self._cluster else {},
                 settings=msgspec.to_builtins(self.promises),
             )
 
+    def _starting(self, run: Run) -> AbstractAsyncContextManager[Starter | None]:
+        if isinstance(self.recipe.connect, Program):
+            return launching(self.recipe.connect, self.promises, run)
+        return forking(self.config.system, self.recipe) if self.in_processes else nullcontext()
+
     async def _await_methods(self, slot: Slot, board: Board) -> Mapping[str, bool]:
         """Return the methods. A server that was just started may listen, and still refuse its clients for a while."""
+        if isinstance(self.recipe.connect, Program):
+            return self.recipe.connect.methods
         end_s = time.monotonic() + (self.promises.patience if self.server and self.server.command else 0)
         while True:
             try:
@@ -202,7 +215,8 @@ class Library(Subject):
         promises, has_calls = self.promises, self.checked is not ELECTOR
         known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
         families = chosen(self.config.nemesis, known)
-        interval_s = self.config.interval_s or round(max(INTERVAL_MIN_S, 2 * promises.loss_s), 3)
+        least_s = CLUSTER_INTERVAL_S if self._cluster else INTERVAL_MIN_S
+        interval_s = self.config.interval_s or round(max(least_s, 2 * promises.loss_s), 3)
         workers.loss_s = promises.overtime_s
         workers.overlap_s = 0.0 if promises.deadline is None else promises.deadline + OVERLAP_S
         call_s = max(  # a call outlasts its pause, and another worker's long hold
@@ -216,7 +230,8 @@ class Library(Subject):
             promises.loss_s,
             may_go_on=self.may_go_on,
             has_points=has_calls,
-            has_sites=has_calls,
+            has_sites=has_calls and not isinstance(self.recipe.connect, Program),
+            server=self.server,
         )
         self.promises = replace(promises, time_limit=self.config.time_limit_s)
         workers.pause_s = min(promises.loss_s, interval_s)
@@ -281,6 +296,8 @@ class Library(Subject):
         return summary.with_problems(each for each in summary.problems if each.cause is not Cause.TOO_FEW_OPERATIONS)
 
 
-async def _prepare(workers: WorkerGroup[Slot]) -> None:
+async def _prepare(workers: WorkerGroup[Slot], starter: Starter | None) -> None:
     """Start the processes of all slots, so that their imports take nothing from the time limit."""
     await asyncio.gather(*(slot.prepare() for slot in workers.nodes.values()))
+    if starter is not None:
+        await starter.ready()

@@ -13,9 +13,11 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Role
 from kingslayer.clusters.relay.links import RelayLink
+from kingslayer.harness.subjects.shared.cluster_faults import FIRST_TARGETS, aimed_at_cluster
+from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.traffic import Traffic
 from kingslayer.nemesis import FAMILIES, family
-from kingslayer.nemesis.roles import CANCEL, KILL_SERVER, STOP_WORKER
+from kingslayer.nemesis.roles import CANCEL, KILL_SERVER, PARTITION_SERVER, STOP_WORKER
 from kingslayer.nemesis.schedule import run_plan
 from kingslayer.nemesis.schedule.language import ALL
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, Aim, Style, plan_run
@@ -24,7 +26,7 @@ from kingslayer.nemesis.workers import RAREST
 from kingslayer.options.config import RunConfig, Schedule, Step
 
 _OF_WORKERS: Final = ("pause-worker", "kill-worker", CANCEL)
-_OF_SERVER: Final = ("pause-server", KILL_SERVER)
+_OF_SERVER: Final = ("pause-server", KILL_SERVER, PARTITION_SERVER)
 
 FIRST_POINTS: Final = (("take", 2), ("take", 3), ("give", 2))
 """Where the first faults of a family hit a worker, since a run has few faults. Pauses take them in a random order."""
@@ -44,11 +46,12 @@ def on(role: Role) -> list[str]:
 def groups() -> dict[str, Sequence[str]]:
     """Return the names in `faults` that stand for several families. A family without a role stands for both roles.
 
-    No group gets new members, so that the seed of a stored run still plans the same faults.
+    A group gets no new member that a stored run could have had, so that its seed still plans the same faults.
     """
     return {
         ALL: (*_OF_WORKERS, *run_plan.GROUPS[CONNECTIONS], *_OF_SERVER),
         **{pair[0].rpartition("-")[0]: pair for pair in zip(on(Role.WORKER), on(Role.SERVER), strict=True)},
+        "partition": (PARTITION_SERVER,),
         "workers": _OF_WORKERS,
         "server": _OF_SERVER,
         CONNECTIONS: tuple(run_plan.GROUPS[CONNECTIONS]),
@@ -97,6 +100,7 @@ def planned(
     may_go_on: bool = False,
     has_points: bool = True,
     has_sites: bool = False,
+    server: Server | None = None,
 ) -> tuple[RunConfig, Schedule]:
     """Return the configuration of a run with its final time limit, and its faults.
 
@@ -107,13 +111,16 @@ def planned(
         may_go_on: whether the time limit grows until each family has come.
         has_points: whether a family of workers must then come once for each of FIRST_POINTS.
         has_sites: whether such faults choose a place in the library's code first.
+        server: if it is a cluster, a pause and a kill must come once for each of FIRST_TARGETS.
 
     Raises:
         UsageError: the time limit or the interval is too short, or the file of the schedule is wrong.
     """
     at_points = {name for name in config.nemesis if has_points and family(name).role is Role.WORKER}
     turns = {name: len(FIRST_POINTS) if name in at_points else 1 for name in config.nemesis if may_go_on}
-    style = Style(nodes, config.nemesis, lasts_s=lasts_s, turns=turns, aim=partial(_aim, nodes, has_sites))
+    servers = server.node_names if server else []
+    turns |= {name: len(FIRST_TARGETS) for name in on(Role.SERVER) if servers and name in turns}
+    style = Style(nodes, config.nemesis, lasts_s=lasts_s, turns=turns, aim=partial(_aim, nodes, servers, has_sites))
     schedule = plan_run(config, style=style)
     late = [math.ceil(step.stop_s) for step in schedule.steps if step.start_s >= config.time_limit_s]
     return (replace(config, time_limit_s=float(max(late))) if late and not config.schedule else config), schedule
@@ -124,12 +131,14 @@ def traffic_of(schedule: Schedule, relays: Mapping[str, RelayLink]) -> Traffic:
     return Traffic(relays if any(family(step.kind).needs_relays for step in schedule.steps) else {})
 
 
-def _aim(nodes: Sequence[str], has_sites: bool, random: Random) -> Aim:
+def _aim(nodes: Sequence[str], servers: Sequence[str], has_sites: bool, random: Random) -> Aim:
     """The first fault of a family, and half of the others, hit the holder."""
     points_of = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
 
     def aim(step: Step, earlier: int) -> Step:
         params, points = step.params, points_of.get(step.kind, FIRST_POINTS)
+        if servers and family(step.kind).role is Role.SERVER:
+            return aimed_at_cluster(step, earlier, servers, random)
         if step.kind == KILL_SERVER and earlier % 3 < 2:
             return replace(step, stop_s=round(step.start_s + RESTART_S, 3))
         if "call" in params and earlier < len(points):

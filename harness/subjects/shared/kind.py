@@ -8,6 +8,7 @@ import stat
 from contextlib import suppress
 from itertools import dropwhile
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,6 +18,8 @@ from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.options.config import RunConfig
 from kingslayer.text.quoting import command_line
 
+_COMMAND: Final = "from kingslayer.harness.cli.main import main; main()"
+
 
 def whole_test(test: str) -> RunConfig:
     """Return the configuration that runs a test of pytest as it is written. It has no workload of its own."""
@@ -24,7 +27,7 @@ def whole_test(test: str) -> RunConfig:
 
 
 def python_arguments(config: RunConfig) -> list[str]:
-    """Return the arguments with which Python starts the test or the script of a run.
+    """Return the arguments with which Python starts the test, the script or the description of a run.
 
     The run's folder may have come from somebody else. So its replay line only chooses a file below the current folder,
     or a test of pytest elsewhere in the same project.
@@ -35,8 +38,10 @@ def python_arguments(config: RunConfig) -> list[str]:
     words: list[str] = []
     with suppress(ValueError):
         words = [*dropwhile(re.compile(r"KINGSLAYER_\w+=").match, config.words())]
+    if is_described := words[:2] == ["kingslayer", "run"]:
+        del words[0]
     name, colons, test = words[1].partition("::") if words[1:] else ("", "", "")
-    if not name.endswith(".py"):
+    if not name.endswith(".toml" if is_described else ".py"):
         raise UsageError("this run came from no test or script, so it cannot be repeated", "put it into a file")
     here = Path.cwd()
     files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
@@ -44,6 +49,8 @@ def python_arguments(config: RunConfig) -> list[str]:
     if (file := next((each for each in near if each.is_file()), None)) is None:
         raise UsageError(f"{name} is not below the current folder", f"repeat it where this works: {config.replay}")
     path = f"./{os.path.relpath(file, here)}"
+    if is_described:
+        return ["-c", _COMMAND, "run", path, *words[2:]]
     return ["-m", "pytest", path + colons + test] if words[0] == "pytest" else [path, *words[2:]]
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from os import PathLike
 from pathlib import Path
@@ -17,10 +19,11 @@ from kingslayer.harness.containers.processes import check_kill
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.subjects.shared.faults import on
-from kingslayer.harness.subjects.shared.server import Address, Server
-from kingslayer.harness.subjects.shared.server_nodes import ServerNode, container_of, node_of
+from kingslayer.harness.subjects.shared.server import Address, Addresses, Server
+from kingslayer.harness.subjects.shared.server_cluster import ServerCluster
+from kingslayer.harness.subjects.shared.server_nodes import ServerNode, container_of, node_of, set_up
 from kingslayer.nemesis import Nemesis
-from kingslayer.nemesis.roles import KILL_SERVER, SERVER
+from kingslayer.nemesis.roles import KILL_SERVER, PARTITION_SERVER, SERVER
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, GROUPS
 
 
@@ -31,8 +34,10 @@ def server_faults(server: Server | None) -> dict[str, str]:
         UsageError, ClusterError: the server's container is not there.
     """
     found = dict.fromkeys(GROUPS[CONNECTIONS], "" if server else 'it needs server="host:port"')
-    can_stop = server and (server.command or server.container)
+    can_stop = server and (server.command or server.container or server.system)
     found |= dict.fromkeys(on(Role.SERVER), "" if can_stop else "it needs a Server with a command or a container")
+    is_cluster = server and server.system and server.nodes > 1
+    found[PARTITION_SERVER] = "" if is_cluster else "it needs a Server with a system of several nodes"
     if server and server.container:
         container = container_of(server)
         try:
@@ -42,32 +47,27 @@ def server_faults(server: Server | None) -> dict[str, str]:
     return found
 
 
-class Served:
+class Served(ABC):
     """A running server and the links to it. Implements protocols.NodeGroup."""
 
-    def __init__(self, node: ServerNode, relays: Mapping[str, RelayLink]) -> None:
-        self.nodes = {SERVER: node}
-        self.relays = relays
-        self._node = node
+    nodes: Mapping[str, BasicNode]
+    relays: Mapping[str, RelayLink]
 
+    @abstractmethod
     def address(self, slot: str) -> Address:
         """Return the address that leads through the link of a slot. A slot without a link gets the server's own."""
-        link = self.relays.get(slot)
-        return self._node.address.at(link.ip, link.port) if link else self._node.address
 
-    async def leader(self) -> str:
-        """Return the name of the only node."""
-        return SERVER
+    @abstractmethod
+    async def leader(self) -> str | None:
+        """Return the node that leads."""
 
+    @abstractmethod
     async def restart(self, name: str) -> None:
-        """Start the server again, and wait until it takes connections."""
-        target = await self._node.start()
-        for link in self.relays.values():
-            link.lead_to(target)
+        """Start the server of a node again."""
 
+    @abstractmethod
     async def lost(self) -> None:
         """Raise ClusterError when the server has ended by itself. This is a job for the run."""
-        await self._node.lost()
 
     def require_used(self, slot: str, before_bytes: int = 0) -> None:
         """Check the link of a slot whose worker must have talked to the server since the link had carried so much.
@@ -78,6 +78,49 @@ class Served:
         if self.relays[slot].carried_bytes <= before_bytes:
             message = f"the worker {slot} does not use the address that it was given, so no fault can reach it"
             raise ContractError(f"{message}: let each worker connect to its own address, and share no connections")
+
+
+class _OneNode(Served):
+    def __init__(self, node: ServerNode, relays: Mapping[str, RelayLink]) -> None:
+        self.nodes, self.relays, self._node = {SERVER: node}, relays, node
+
+    def address(self, slot: str) -> Address:
+        link = self.relays.get(slot)
+        return self._node.address.at(link.ip, link.port) if link else self._node.address
+
+    async def leader(self) -> str:
+        return SERVER
+
+    async def restart(self, name: str) -> None:
+        target = await self._node.start()
+        for link in self.relays.values():
+            link.lead_to(target)
+
+    async def lost(self) -> None:
+        await self._node.lost()
+
+
+class _Cluster(Served):
+    """Implements roles.Recovers, too."""
+
+    def __init__(self, cluster: ServerCluster, ways: Mapping[str, Way], relays: Mapping[str, RelayLink]) -> None:
+        self.nodes, self.relays, self._cluster, self._ways = cluster.nodes, relays, cluster, ways
+
+    def address(self, slot: str) -> Address:
+        aliases, port = self._ways[slot].aliases if slot in self._ways else {}, self._cluster.system.port
+        return Addresses(",".join(f"{aliases.get(node.ip, node.ip)}:{port}" for node in self._cluster.nodes.values()))
+
+    async def leader(self) -> str | None:
+        return await self._cluster.leader()
+
+    async def restart(self, name: str) -> None:
+        await self._cluster.system.start(self._cluster.nodes[name])
+
+    async def recovered(self) -> None:
+        await self._cluster.recovered()
+
+    async def lost(self) -> None:
+        await asyncio.gather(*(node.lost() for node in self._cluster.nodes.values()))
 
 
 def nemesis_of(workers: NodeGroup[BasicNode], server: Served | None) -> Nemesis:
@@ -96,19 +139,30 @@ class FolderOf:
 
 
 @asynccontextmanager
-async def serving(server: Server, slots: Sequence[str], folder: PathLike[str]) -> AsyncIterator[Served]:
+async def serving(
+    server: Server, slots: Sequence[str], folder: PathLike[str], cluster: ServerCluster | None = None
+) -> AsyncIterator[Served]:
     """Run a server and a link for each slot inside the block.
 
     Args:
-        server: it is started if it has a command.
+        server: it is started if it has a command, and gets its setup.
         slots: the names of the links.
         folder: of the run. It gets the server's log.
+        cluster: what `cluster_of` has returned for the server.
 
     Raises:
         UsageError, ClusterError: the server is not there, or does not start.
+        ContractError: its setup fails.
     """
-    async with (
-        node_of(server, lambda: Path(folder, NODES, SERVER, "server.log")) as node,
-        linked(dict.fromkeys(slots, Way([await node.start()]))) as relays,
-    ):
-        yield Served(node, relays)
+    async with AsyncExitStack() as stack:
+        served: Served
+        if cluster is not None:
+            await stack.enter_async_context(cluster.running(lambda: Path(folder, NODES)))
+            ways = await cluster.ways(slots)
+            served = _Cluster(cluster, ways, await stack.enter_async_context(linked(ways)))
+        else:
+            node = await stack.enter_async_context(node_of(server, lambda: Path(folder, NODES, SERVER, "server.log")))
+            ways = dict.fromkeys(slots, Way([await node.start()]))
+            served = _OneNode(node, await stack.enter_async_context(linked(ways)))
+        await set_up(server, served.address(""))
+        yield served

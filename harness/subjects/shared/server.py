@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import os
-import shlex
-from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
-from typing import Final, Self
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Any, Final, Self
 from urllib.parse import urlsplit
 
 from kingslayer.api.errors import UsageError
+from kingslayer.harness.subjects.shared.commands import ADDRESS, Command, words_of
+from kingslayer.options.limits import NODES_MAX
 
 PORT: Final = "{port}"
 FOLDER: Final = "{folder}"
+NODES: Final = 3
+LOCAL_BACKENDS: Final = ("docker", "netns")
 _EXAMPLE: Final = 'such as "127.0.0.1:6379" or "redis://localhost:6379/0"'
 
 
@@ -21,6 +25,7 @@ class Address(str):
 
     Attributes:
         host, port: for clients that take them apart.
+        nodes: the address of each node. Only a cluster has several.
 
     Raises:
         UsageError: the text is neither.
@@ -43,6 +48,11 @@ class Address(str):
         return self
 
     @property
+    def nodes(self) -> list[Address]:
+        """The address of each node."""
+        return [self]
+
+    @property
     def endpoint(self) -> str:
         """Only the host and the port."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -54,9 +64,24 @@ class Address(str):
         return Address(self.replace(netloc, f"{user}{at}{self.host if self.host == 'localhost' else ip}:{port}", 1))
 
 
+class Addresses(Address):
+    """The text "host:port,host:port,…" for the nodes of a cluster. Its host and port are those of the first one."""
+
+    def __new__(cls, text: str) -> Self:
+        """Parse the text."""
+        self, first = str.__new__(cls, text), Address(text.partition(",")[0])
+        self.host, self.port = first.host, first.port
+        return self
+
+    @property
+    def nodes(self) -> list[Address]:
+        """The address of each node."""
+        return [*map(Address, self.split(","))]
+
+
 @dataclass(frozen=True)
 class Server:
-    """The server behind a library. With its command or its container, it can be paused, killed and restarted.
+    """The server behind a library. With a command, a container or a system, it can be paused, killed and restarted.
 
     Args:
         address: "host:port", or a URL with both. By default "127.0.0.1:{port}", if the command has `{port}`.
@@ -64,6 +89,13 @@ class Server:
             free port, here and in the address. `{folder}` stands for an empty folder that outlives restarts. After the
             run, all processes of the command are killed, and the folder is removed.
         container: the name of a running container, or what the fixture `containers` takes. It runs again after the run.
+        system: a shipped system, such as "zookeeper" or "etcd:3.5.30". A cluster of it runs for as long as the run.
+        nodes, options, backend: of that cluster, as for `kingslayer run`. The backend is docker or netns.
+        init: a command that fills `{folder}` before the first start of `command`, such as `initdb {folder}`.
+        setup: prepares the server, for example its tables, before any worker starts. It is a function that gets the
+            address, or a command with `{address}`, or with `{address.host}` and `{address.port}`. It is repeated until
+            it succeeds.
+        cwd: the folder in which the commands run; by default the current one.
 
     Raises:
         UsageError: an argument is wrong.
@@ -71,15 +103,44 @@ class Server:
 
     address: str = ""
     _: KW_ONLY
-    command: str | Sequence[str | int | os.PathLike[str]] = ()
+    command: Command = ()
     container: object = None
+    system: str = ""
+    nodes: int = NODES
+    options: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    backend: str = ""
+    init: Command = ()
+    setup: Command | Callable[[Address], object] = ()
+    cwd: str | os.PathLike[str] | None = None
 
     def __post_init__(self) -> None:
         if self.command and self.container:
             raise UsageError("a Server has a command or a container, not both")
         if not isinstance(self.address, str):
             raise UsageError(f"the server's address is a {type(self.address).__name__}: give a str, {_EXAMPLE}")
-        has_port = any(PORT in word for word in self._words())
+        if self.setup and not callable(self.setup):
+            words_of(self.setup, "the server's setup")
+        if self.init and not (self.command and words_of(self.init, "the server's init")):
+            raise UsageError("init fills the folder of the server's command: give a command, too")
+        if self.system:
+            self._check_cluster()
+        elif self.nodes != NODES or self.options or self.backend:
+            raise UsageError('only a cluster has nodes, options and a backend: give a system, such as "etcd"')
+        else:
+            self._check_address()
+
+    def _check_cluster(self) -> None:
+        if self.address or self.command or self.container:
+            raise UsageError("a server that is a system has no address, command or container: kingslayer starts it")
+        if not (isinstance(self.system, str) and isinstance(self.options, Mapping)):
+            raise UsageError('the server\'s system is a name, such as "etcd", and its options are a dict')
+        if not (isinstance(self.nodes, int) and 1 <= self.nodes <= NODES_MAX):
+            raise UsageError(f"the server cannot have {self.nodes!r} nodes: give a number from 1 to {NODES_MAX}")
+        if self.backend not in ("", *LOCAL_BACKENDS):
+            raise UsageError(f"the server cannot run on {self.backend!r}: choose {' or '.join(LOCAL_BACKENDS)}")
+
+    def _check_address(self) -> None:
+        has_port = any(PORT in word for word in self.command_with(PORT, FOLDER))
         if has_port != (PORT in self.address or not self.address):
             what = f"write {PORT} into both the address and the command" if self.address else f"give one, {_EXAMPLE}"
             raise UsageError(f"the server's address is not known: {what}")
@@ -90,19 +151,30 @@ class Server:
         """Return the server that the argument `server` stands for."""
         return given if isinstance(given, Server) else cls(given)
 
+    @property
+    def node_names(self) -> list[str]:
+        """The nodes of its cluster; none if it is no cluster."""
+        return [f"n{number + 1}" for number in range(self.nodes)] if self.system else []
+
     def address_with(self, port: int) -> Address:
         """Return the address, with this port for `{port}`."""
         return Address((self.address or f"127.0.0.1:{PORT}").replace(PORT, str(port)))
 
-    def command_with(self, port: int, folder: str) -> list[str]:
+    def command_with(self, port: int | str, folder: str) -> list[str]:
         """Return the words of the command, with this port and this folder."""
-        return [word.replace(PORT, str(port)).replace(FOLDER, folder) for word in self._words()]
+        return _filled(self.command, port, folder)
 
-    def _words(self) -> list[str]:
-        try:
-            words = shlex.split(self.command) if isinstance(self.command, str) else [*map(str, self.command or ())]
-        except (ValueError, TypeError) as error:
-            raise UsageError(f"the server's command is not a valid command line: {error}") from None
-        if self.command and not words:
-            raise UsageError("the server's command is empty")
-        return words
+    def init_with(self, port: int, folder: str) -> list[str]:
+        """Return the words of `init`, with this port and this folder."""
+        return _filled(self.init, port, folder)
+
+
+def _filled(command: Command, port: int | str, folder: str) -> list[str]:
+    words = words_of(command, "the server's command") if command else []
+    return [word.replace(PORT, str(port)).replace(FOLDER, folder) for word in words]
+
+
+def addressed(words: Sequence[str], address: Address) -> list[str]:
+    """Return a command with the values of `{address}`, `{address.host}` and `{address.port}`."""
+    values = {ADDRESS: address, "{address.host}": address.host, "{address.port}": str(address.port)}
+    return [re.sub("|".join(map(re.escape, values)), lambda found: values[found[0]], word) for word in words]

@@ -5,21 +5,26 @@ from __future__ import annotations
 import asyncio
 import socket
 import tempfile
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.errors import ClusterError, ContractError, UsageError, describe
 from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.daemon import Daemon
 from kingslayer.clusters.relay.forwarding import LOOPBACK
 from kingslayer.harness.containers import find, processes
 from kingslayer.harness.containers.api import name_of
-from kingslayer.harness.subjects.shared.server import Address, Server
+from kingslayer.harness.subjects.shared.caller import Caller
+from kingslayer.harness.subjects.shared.commands import complete, words_of
+from kingslayer.harness.subjects.shared.server import Address, Server, addressed
 from kingslayer.platforms.signals import SIGCONT, SIGKILL, SIGSTOP, Signals
 
 START_S: Final = 90.0
+SETUP_S: Final = 30.0
 CONNECT_S: Final = 5.0
 POLL_S: Final = 0.05
 
@@ -192,6 +197,7 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
         port = listener.getsockname()[1]
     address = server.address_with(port)
     node: CommandNode | ContainerNode
+    daemon, folder = None, ""
     if server.container:
         node = ContainerNode(address, container_of(server))
     elif server.command:
@@ -199,14 +205,69 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
             await _connect(address)
             raise UsageError(f"another server listens at {address.endpoint}: stop it, or write {{port}} for a free one")
         log, folder = log_path(), tempfile.mkdtemp(prefix="kingslayer-server-")
-        node = CommandNode(address, Daemon(server.command_with(port, folder), log, folder), log)
+        daemon = Daemon(server.command_with(port, folder), log, folder, cwd=server.cwd)
+        node = CommandNode(address, daemon, log)
     else:
         yield ServerNode(address)
         return
     try:
+        if daemon and server.init:
+            await daemon.guard()
+            await _init(server.init_with(port, folder), server)
         yield node
     finally:
         await node.close()
+
+
+async def _init(argv: list[str], server: Server) -> None:
+    try:
+        await asyncio.wait_for(complete(argv, cwd=server.cwd), START_S)
+    except TimeoutError:
+        raise ClusterError(f"the server's init did not end within {START_S:g} s") from None
+    except ChildProcessError as error:
+        raise ClusterError(f"the server's init {error}") from None
+    except OSError as error:
+        raise UsageError(f"the server's init cannot be started: {error}") from None
+
+
+async def set_up(server: Server, address: Address) -> None:
+    """Do the step `setup` until it succeeds. A server that listens may still refuse its clients for a while.
+
+    Raises:
+        ContractError: it still fails after SETUP_S, or hangs.
+        UsageError: its command cannot be executed.
+    """
+    if not server.setup:
+        return
+    end_s, caller = time.monotonic() + SETUP_S, Caller()
+    try:
+        while failure := await asyncio.wait_for(_try_setup(server, address, caller), START_S):
+            if time.monotonic() > end_s:
+                raise ContractError(f"the server's setup was tried for {SETUP_S:g} s, and {failure}")
+            await asyncio.sleep(4 * POLL_S)
+    except TimeoutError:
+        raise ContractError(f"the server's setup did not end within {START_S:g} s") from None
+    finally:
+        caller.end()
+
+
+async def _try_setup(server: Server, address: Address, caller: Caller) -> str:
+    """Return why one try failed; empty if it succeeded."""
+    if callable(server.setup):
+        try:
+            await caller.call(partial(server.setup, address))
+        except (TypeError, NameError, AttributeError) as error:
+            raise ContractError(f"the server's setup raised {describe(error)}") from error
+        except Exception as error:
+            return f"raised {describe(error)}"
+        return ""
+    try:
+        await complete(addressed(words_of(server.setup, "the server's setup"), address), cwd=server.cwd)
+    except ChildProcessError as error:
+        return str(error)
+    except OSError as error:
+        raise UsageError(f"the server's setup cannot be started: {error}") from None
+    return ""
 
 
 async def _connect(address: Address, keep_s: float = 0.0) -> Target:

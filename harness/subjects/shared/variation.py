@@ -63,5 +63,11 @@ def varied(config: RunConfig, store: str | os.PathLike[str]) -> tuple[RunConfig,
     return replace(config, seed=new.seed, schedule=new.schedule, replay=replay, **sizes), new.store or store
 
 
+def replay_of(config: RunConfig, command: str) -> str:
+    """Return the replay line of a run that another command repeats. It keeps the variation that the run had."""
+    first = config.words()[0].removeprefix(f"{VARIATION}=")
+    return command if first == config.words()[0] else f"{VARIATION}={command_line([first])} {command}"
+
+
 def _name(config: RunConfig) -> str:
     return f"{config.system}-{config.workload}"

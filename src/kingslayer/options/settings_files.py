@@ -40,6 +40,16 @@ def read_toml(path: Path, kind: type[T], hint: str = "") -> T:
     return _read(path, "TOML", tomllib.loads, kind, hint)
 
 
+def describes_workers(system: str) -> bool:
+    """Return whether what a user gave as the system is a description with the table [workers].
+
+    Raises:
+        UsageError, HistoryError: as `read_toml`.
+    """
+    is_file = system.endswith(".toml") and Path(system).is_file()
+    return is_file and "workers" in read_toml(Path(system), dict[str, Any], "docs/how-to-describe.md shows such a file")
+
+
 def read_json(path: Path, kind: type[T], hint: str = "") -> T:
     """Return the content of a JSON file, as `read_toml` does."""
     return _read(path, "JSON", lambda text: json.loads(text, object_pairs_hook=_without_repeats), kind, hint)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 import subprocess
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
 from kingslayer.api.errors import FaultError
+from kingslayer.clusters.relay.addresses import loopback
 from kingslayer.clusters.relay.forwarding import Relay
 from kingslayer.clusters.relay.links import Way, linked
 from kingslayer.nemesis import family
@@ -225,3 +227,22 @@ def test_only_their_own_group_names_these_families():
     missing = GROUPS[CONNECTIONS]
     assert all(family(name).why_not_in_all for name in missing)
     assert expand([CONNECTIONS], missing) == ["cut", "delay-answer", "lose-answer", "lose-request", "reset", "silence"]
+
+
+def test_a_client_that_is_sent_to_another_node_gets_the_relay_s_address():
+    """The relay listens there on the node's port. A longer address that begins alike stays as it is."""
+    host, alias = "127.0.0.1", loopback(len("127.0.0.1"), os.getpid())
+
+    async def redirect(reader, writer):
+        writer.write(f"{host}:1 {host}0\n".encode())
+        writer.close()
+
+    async def ask():
+        async with await asyncio.start_server(redirect, host, 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            async with linked({"w1": Way([(host, port)], aliases={host: alias})}):
+                reader, writer = await asyncio.open_connection(alias, port)
+                with closing(writer):
+                    return await reader.readline()
+
+    assert asyncio.run(ask()).decode().split() == [f"{alias}:1", f"{host}0"]

@@ -25,6 +25,7 @@ from kingslayer.harness.batch.shrink.changes import fewer_workers
 from kingslayer.harness.batch.shrink.result import Sized
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.shared import server_nodes
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from kingslayer.harness.subjects.shared.served import serving
 from kingslayer.harness.subjects.shared.server import Address
@@ -222,6 +223,42 @@ def test_a_run_that_cannot_start_leaves_no_folder():
         with pytest.raises(ContractError, match="lacks acquire"):
             Workers(lambda *_: None, server=taken).check_lock()
     assert not Path("store").exists()
+
+
+def test_a_server_gets_its_init_and_its_setup_before_the_workers():
+    """The init fills the folder before the start. The setup is repeated until it succeeds, by function or command."""
+    tries = []
+
+    def setup(address):
+        tries.append(Lock("setup", address).release())
+        if len(tries) < 2:
+            raise ConnectionError("the server is starting up")
+
+    async def start(setup):
+        init = ["ln", "-s", "setup 0", "{folder}/lock"]
+        async with serving(Server(command=COMMAND, init=init, setup=setup), [], Path()) as served:
+            return served.address("")
+
+    asyncio.run(start(setup))
+    assert tries[0] is True  # only the holder can release the lock, and the init has named it
+    address = asyncio.run(start("sh -c 'echo {address.host}:{address.port} {address} >said'"))
+    assert Path("said").read_text().split() == [address, address]
+
+
+@pytest.mark.parametrize(
+    ("keys", "said"),
+    [
+        ({"init": "sh -c 'echo no space; exit 1'"}, "init .*code 1: no space"),
+        ({"setup": "sh -c 'echo no table; exit 1'"}, "setup .*code 1: no table"),
+        ({"setup": lambda: None}, "setup .*TypeError"),
+        ({"setup": "./missing"}, "setup .*missing"),
+    ],
+)
+def test_a_step_of_the_server_that_fails_gets_one_line(keys, said, monkeypatch):
+    """It has the last words of the step."""
+    monkeypatch.setattr(server_nodes, "SETUP_S", 0.1)
+    with pytest.raises((UsageError, ClusterError, ContractError), match=rf"^[^\n]*{said}[^\n]*$"):
+        Workers(Lock, server=Server(command=COMMAND, **keys)).check_lock()
 
 
 def test_a_command_is_not_started_beside_another_server():

@@ -1,0 +1,78 @@
+"""A session of pytest with `--cluster` whose description has workers: the file itself is the test."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.runs import require_valid
+from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.subjects.described import Described
+from kingslayer.options.settings_files import describes_workers
+
+
+def has_workers(config: pytest.Config) -> bool:
+    """Return whether the session's system is a description with workers. Whoever reads a wrong file next tells why."""
+    with suppress(HarnessError):
+        return describes_workers(options.system(config))
+    return False
+
+
+class DescribedWorkers:
+    """The plugin that collects the description.
+
+    Raises:
+        pytest.UsageError: the file or an option is wrong.
+    """
+
+    def __init__(self, config: pytest.Config) -> None:
+        self.path = Path(os.path.abspath(file := options.system(config)))
+        try:
+            values = options.of_runs(config, with_defaults=False)
+            self._described = Described(file, values, lambda option: option.pytest_flag)
+        except HarnessError as error:
+            raise pytest.UsageError(str(error)) from None
+        if config.option.cluster_matrix:
+            raise pytest.UsageError(f"--cluster-matrix cannot be used with the workers of {file}")
+
+    def pytest_collect_file(self, file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
+        """Collect the description."""
+        if file_path != self.path:
+            return None
+        return _File.from_parent(parent, path=file_path, described=self._described)
+
+
+class _File(pytest.File):
+    def __init__(self, *, described: Described, **keywords: Any) -> None:
+        super().__init__(**keywords)
+        self.described = described
+
+    def collect(self) -> Iterator[pytest.Item]:
+        yield _Check.from_parent(self, name=self.described.check)
+
+
+class _Check(pytest.Item):
+    def runtest(self) -> None:
+        assert isinstance(self.parent, _File)
+        try:
+            result = self.parent.described.run(options.store(self.config), Log())
+        except Interrupted as error:
+            pytest.exit(error.message, returncode=pytest.ExitCode.INTERRUPTED)
+        require_valid(result, "")
+
+    def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
+        """Return only the message of a verdict or a foreseen error: no Python of the user's is in the traceback."""
+        if isinstance(excinfo.value, AnomalyFound | Inconclusive | HarnessError):
+            return str(excinfo.value)
+        return super().repr_failure(excinfo, style)
+
+    def reportinfo(self) -> tuple[Path, None, str]:
+        return self.path, None, f"{self.path.name}: {self.name}"

@@ -1,0 +1,208 @@
+"""A description with the table [workers]: programs in any language, tested as `Workers` or `JobQueue` would do it.
+
+docs/how-to-programs.md explains each key.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import Indefinite, UsageError
+from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.description import NAME, Words, default_name
+from kingslayer.clusters.systems.described.steps import require_program
+from kingslayer.clusters.systems.described.tables import require_keys, table
+from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.signals import interrupt
+from kingslayer.harness.signals.watchdog import BLOCKED_S
+from kingslayer.harness.subjects.jobs.run import JobQueue, queue_of
+from kingslayer.harness.subjects.jobs.subject import Queue
+from kingslayer.harness.subjects.library.programs import Program
+from kingslayer.harness.subjects.library.run import Workers, library_of
+from kingslayer.harness.subjects.library.subject import LEADER, LOCK, Library
+from kingslayer.harness.subjects.shared.commands import complete
+from kingslayer.harness.subjects.shared.server import NODES, Address, Server, addressed
+from kingslayer.harness.subjects.shared.variation import replay_of
+from kingslayer.options.config import OPTIONS
+from kingslayer.options.option import Option
+from kingslayer.options.settings_files import read_toml
+from kingslayer.platforms.needs import require_linux
+from kingslayer.text.quoting import command_line
+
+PAGE: Final = "docs/how-to-programs.md"
+COUNT: Final = 3
+"""The number of workers by default. A program may be as heavy as a JVM."""
+
+_ARGUMENTS: Final = {
+    "nemesis": "faults",
+    "time_limit": "time_limit",
+    "interval": "interval",
+    "concurrency": "count",
+    "op_timeout": "patience",
+    "seed": "seed",
+}
+"""The options of a run that replace an argument of `Workers` or `JobQueue`."""
+_OF_CLUSTER: Final = ("nodes", "backend", "options")
+_NOT_KEYS: Final = {"connect", "refusals", "processes", "virtual_time", "submit", "worker", "server", "store", "seed"}
+"""Their arguments that a description does not have, or has in another form."""
+_OF_ADDRESS: Final = ("address", "address.host", "address.port")
+
+
+class _File(msgspec.Struct, kw_only=True):
+    name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
+    workers: Any
+    server: Any = None
+
+
+class _WorkersTable(msgspec.Struct, kw_only=True):
+    """The keys of [workers] besides the arguments of `Workers` or `JobQueue`."""
+
+    check: Literal["leader", "lock", "jobs"]
+    program: Words
+    build: Words | None = None
+    submit: Words | None = None
+    promises: list[str] = []
+
+
+class _ServerTable(msgspec.Struct, kw_only=True):
+    """[server]: the arguments of `Server`."""
+
+    address: str = ""
+    command: Words | None = None
+    container: str | None = None
+    system: str = ""
+    nodes: int = NODES
+    options: dict[str, str | int] = {}
+    backend: str = ""
+    init: Words | None = None
+    setup: Words | None = None
+
+
+class Described:
+    """The workers of a description, with the options of one run.
+
+    Args:
+        file: as the user named it.
+        values: of the options of `kingslayer run` that the user gave, by key. They replace those of the file.
+        name_of: returns the name of an option as this user types it.
+
+    Raises:
+        UsageError: the file is wrong, or an option is not possible with it.
+    """
+
+    def __init__(self, file: str, values: Mapping[str, Any], name_of: Callable[[Option], str]) -> None:
+        self._file, self._folder, self._values = file, Path(file).absolute().parent, dict(values)
+        top = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), _File, file, PAGE)
+        self._name = top.name or default_name(file)
+        self._table, self._arguments = self._read_workers(top.workers)
+        server = None if top.server is None else table(top.server, _ServerTable, f"{file}: [server]", PAGE)
+        is_cluster = bool(server and server.system)
+        given = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
+        for key in sorted(values.keys() - {*given, *(_OF_CLUSTER if is_cluster else ()), "schedule"}):
+            flags = ", ".join(name_of(OPTIONS[each]) for each in _ARGUMENTS)
+            raise UsageError(f"{name_of(OPTIONS[key])} cannot be used with the workers of {file}", f"they take {flags}")
+        self._arguments |= {argument: values[key] for key, argument in given.items() if key in values}
+        self._server = server and self._read_server(server)
+        of_address = _OF_ADDRESS if server else ()
+        self._build = self._words("workers", "build", self._table.build, ())
+        self._program = self._words("workers", "program", self._table.program, (*of_address, "worker"))
+        self._submit = self._words("workers", "submit", self._table.submit, (*of_address, "job"))
+
+    @property
+    def check(self) -> str:
+        """What is checked: leader, lock or jobs."""
+        return self._table.check
+
+    def run(self, store: Path, observer: Observer) -> Result:
+        """Build the program, and do one run.
+
+        Raises:
+            HarnessError: the program cannot be built or started, breaks its protocol, or the run fails.
+        """
+        require_linux("a test of programs")
+        if self._build:
+            observer.phase(f"building: {command_line(self._build)}")
+            self._require_program("build", self._build)
+            try:
+                interrupt.run(complete(self._build, cwd=self._folder))
+            except OSError as error:
+                what = error if isinstance(error, ChildProcessError) else f"cannot be started: {error.strerror}"
+                raise UsageError(f"{self._file}: [workers] build {what}", f"try it in {self._folder}") from None
+        self._require_program("program", self._program)
+        self._require_program("submit", self._submit)
+        subject, store = self._subject(store)
+        observer.phase(f"starting {subject.config.concurrency} workers{' and their server' if self._server else ''}")
+        return Run(subject, store, observer).complete(BLOCKED_S)
+
+    def _read_workers(self, raw: Any) -> tuple[_WorkersTable, dict[str, Any]]:
+        where, own = f"{self._file}: [workers]", [*_WorkersTable.__struct_fields__]
+        is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
+        fields = [each for each in dataclasses.fields(JobQueue if is_queue else Workers) if each.name not in _NOT_KEYS]
+        if not isinstance(raw, dict) or raw.get("check") not in ("leader", "lock", "jobs"):
+            raise UsageError(f"{where} does not say what to check", 'write check = "leader", "lock" or "jobs"')
+        required = ["program", "submit", "promises"] if is_queue else ["program"]
+        require_keys(raw, ["check", *required, "build", *(each.name for each in fields)], required, where, PAGE)
+        for each in fields:
+            if isinstance(each.default, bool) and not isinstance(raw.get(each.name, False), bool):
+                raise UsageError(f"{where} {each.name}: expected true or false", f"see {PAGE}")
+        arguments = {"count": COUNT, "faults": "all"} | {key: value for key, value in raw.items() if key not in own}
+        return table({key: raw[key] for key in own if key in raw}, _WorkersTable, where, PAGE), arguments
+
+    def _read_server(self, found: _ServerTable) -> Server:
+        given = msgspec.structs.asdict(found)
+        if found.system:
+            given |= {key: self._values[key] for key in _OF_CLUSTER if key in self._values}
+            given["options"] = {name: str(value) for name, value in (found.options | given["options"]).items()}
+        for key, known in (("command", ("port", "folder")), ("init", ("port", "folder")), ("setup", _OF_ADDRESS)):
+            given[key] = self._words("server", key, given[key], known)
+        try:
+            return Server(**given, cwd=self._folder)
+        except UsageError as error:
+            raise UsageError(f"{self._file}: [server]: {error.message}", f"see {PAGE}") from None
+
+    def _words(self, section: str, key: str, command: Words | None, known: Collection[str]) -> list[str]:
+        """Return the words of a command; none if it is not given."""
+        if command is None:
+            return []
+        where = f"{self._file}: [{section}] {key}"
+        words = templates.words_of(command, where, "begin the command with env")
+        for name in sorted(templates.names_in([word.replace("${", "") for word in words]) - {*known}):
+            lacks = "add the table [server]" if name in _OF_ADDRESS and key in ("program", "submit") else ""
+            choices = f"choose from {', '.join(f'{{{each}}}' for each in known)}" if known else "remove it"
+            raise UsageError(f"{where} has an unknown placeholder {{{name}}}", lacks or choices)
+        return words
+
+    def _require_program(self, key: str, words: Sequence[str]) -> None:
+        if words:
+            require_program(words[0], self._folder, f"{self._file}: [workers] {key}")
+
+    def _subject(self, store: Path) -> tuple[Library | Queue, Path]:
+        subject: Library | Queue
+        common = self._arguments | {"server": self._server, "store": store}
+        if self.check == "jobs":
+            queue = JobQueue(self._submit_job, self._program, **common)
+            subject, store = queue_of(queue, self._table.promises, self._name, self._folder)
+        else:
+            elects, source = self.check == "leader", f"{self._file}: [workers] program"
+            program = Program(self._name, self._program, elects, self._folder, source)
+            subject, store = library_of(Workers(program, processes=True, **common), LEADER if elects else LOCK)
+        values = self._values | {"seed": subject.config.seed}
+        flags = [word for key, option in OPTIONS.items() if key in values for word in option.words(values[key])]
+        replay = replay_of(subject.config, command_line(["kingslayer", "run", self._file, *flags]))
+        schedule = subject.config.schedule or values.get("schedule", "")
+        subject.config, subject.test = replace(subject.config, replay=replay, schedule=schedule), ""
+        return subject, store
+
+    async def _submit_job(self, job: str, address: Address | None = None) -> None:
+        words = [word.replace("{job}", job) for word in self._submit]
+        try:
+            await complete(addressed(words, address) if address else words, cwd=self._folder)
+        except OSError as error:
+            raise Indefinite(f"its command {error}") from None

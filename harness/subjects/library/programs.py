@@ -1,0 +1,445 @@
+"""Workers that are programs in any language. docs/how-to-programs.md has their protocols.
+
+An elector prints a line when it begins to lead, and one when it stops. A lock answers the requests of a client program.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import secrets
+from abc import abstractmethod
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from subprocess import PIPE
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.api.errors import ContractError, Definite, HarnessError, Indefinite, NotLeader, OpError, UsageError
+from kingslayer.checkers.words import how_ended
+from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.facet import AnsweredNo, Unsupported
+from kingslayer.clusters.systems.described.program import PROTOCOL, Answer, answer_in, result_of
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.store import NODES
+from kingslayer.harness.subjects.library.instance import CAMPAIGN
+from kingslayer.harness.subjects.library.processes import Process
+from kingslayer.harness.subjects.library.promises import Promises
+from kingslayer.harness.subjects.shared.commands import SERVER, last_words
+from kingslayer.harness.subjects.shared.server import Address, addressed
+from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.job import WORKER
+from kingslayer.nemesis.sites import END
+from kingslayer.platforms.signals import SIGCONT, SIGKILL, SIGSTOP
+
+LEADING: Final = b"leading"
+STOPPED: Final = b"stopped"
+NAME: Final = "{worker}"
+"""A program finds its name in place of this in its command, and in the variable WORKER of its environment."""
+
+START_PATIENCES: Final = 3
+"""The first programs may take so many times `patience` to get ready. All start at once, and a JVM is slow."""
+RETRY_S: Final = 0.5
+"""The wait before a program that has ended by itself is started again, or one that could not connect is asked again."""
+EXIT_S: Final = 2.0
+"""How long a program may take from the end of its stdout to its exit."""
+FOR_EVER_S: Final = 86_400.0
+"""The time to live that a lock is asked for if it is not meant to expire."""
+
+
+@dataclass
+class Program:
+    """The command of a worker. It stands where `Workers` has a class.
+
+    Attributes:
+        name: of what is tested.
+        words: the command, with its placeholders.
+        elects: whether it is an elector, and not a lock.
+        folder: in which it runs.
+        source: the file and the key that name it, for messages.
+    """
+
+    name: str
+    words: Sequence[str]
+    elects: bool
+    folder: Path
+    source: str
+
+    def __post_init__(self) -> None:
+        self.__name__ = self.name
+
+    def __call__(self, worker: str, address: Address | None = None) -> list[str]:
+        """Return the command line of a new worker."""
+        words = [word.replace(NAME, worker) for word in self.words]
+        return addressed(words, address) if address else words
+
+    @property
+    def methods(self) -> dict[str, bool]:
+        """The methods of a class that does the same, each with whether it is async."""
+        return dict.fromkeys([CAMPAIGN] if self.elects else ["acquire", "release"], False)
+
+
+class _Running(Process):
+    """One start of the program. The task `life` reads its lines, and removes its processes when they are done."""
+
+    def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:
+        super().__init__()
+        self._launcher, self._slot, self._name, self._address = launcher, slot, name, address
+        self._command = Supervised(launcher.program(name, address))
+        self._awake = asyncio.Event()
+        self._awake.set()
+        self._started: asyncio.Task[None] | None = None
+        self.life: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Start the program, with its stderr in the log of its slot.
+
+        Raises:
+            OSError: it cannot be executed.
+        """
+        variables = {WORKER: self._name} | ({SERVER: self._address} if self._address else {})
+        options = {"cwd": self._launcher.program.folder, "env": os.environ | variables, "stdin": PIPE, "stdout": PIPE}
+        self._log = self._launcher.log(self._slot)
+        with self._log.open("ab") as log:
+            self._log_offset = log.tell()
+            self._process = await self._command.spawn(asyncio.create_subprocess_exec, stderr=log, **options)
+        self._started = asyncio.create_task(self._command.started())
+        self.life = asyncio.create_task(self._live(self._started))
+        await asyncio.shield(self._started)
+
+    @abstractmethod
+    async def ready(self) -> None:
+        """Return when the program has shown that it works, or has ended."""
+
+    @abstractmethod
+    def why_not_ready(self) -> ContractError:
+        """Return the error for a program whose `ready` takes too long."""
+
+    @abstractmethod
+    def _take(self, line: bytes) -> None:
+        """Take a line of its stdout."""
+
+    async def close(self) -> bool:
+        """Do nothing. The program is killed without a goodbye, which could release a lock behind the history's back."""
+        return True
+
+    def signal(self, number: int) -> None:
+        if number == SIGKILL:
+            self._end(is_killed=True)
+        elif number == SIGSTOP and not self.has_ended:
+            self._awake.clear()
+        self._command.signal(number)
+        if number == SIGCONT:
+            self._awake.set()
+
+    def state(self) -> str:
+        return self._command.state()
+
+    def remove(self) -> None:
+        """Kill its processes."""
+        self._end(is_killed=True)
+        if self._started is None or self._started.done():  # or else `life` does it: it reads the supervisor's socket
+            self._command.end()
+
+    async def _require_running(self) -> None:
+        """Wait while a fault keeps the program paused, so that the history does not show it as running.
+
+        Raises:
+            Indefinite: it has ended.
+        """
+        await self._awake.wait()
+        if self.has_ended:
+            raise Indefinite("its process has ended")
+
+    async def _live(self, started: asyncio.Task[None]) -> None:
+        assert self._process.stdout is not None
+        try:
+            with suppress(OSError):  # `start` tells that it cannot be executed
+                await started
+                while not self.has_ended and (line := await self._process.stdout.readline()):
+                    if line.strip() and not self.has_ended:
+                        self._take(line.strip())
+                await self._ended_by_itself()
+        except ValueError:
+            self._break("printed a line of more than 64 KiB", "print logs to stderr")
+        finally:
+            self.remove()
+            await self._process.communicate()
+
+    async def _ended_by_itself(self) -> None:
+        """Take the end of its stdout."""
+        if not self.has_ended:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._process.wait(), EXIT_S)
+        if self.has_ended:
+            return
+        if (code := self._process.returncode) is None:
+            self._break("closed its stdout", "keep it open, and run in the foreground")
+        elif not self._launcher.has_begun:
+            self._break(f"{how_ended(code)} at its start{self._last_words()}", f"its stderr is in {self._log}")
+        else:
+            self._launcher.crashed.add(self._slot)
+            self._end(is_killed=self._may_exit())
+
+    def _may_exit(self) -> bool:
+        """Return whether an exit is a part of its protocol now."""
+        return False
+
+    def _end(self, is_killed: bool) -> None:
+        self._awake.set()
+        super()._end(is_killed)
+
+    def _last_words(self) -> str:
+        with self._log.open("rb") as log:
+            log.seek(self._log_offset)
+            return last_words(log.read())
+
+    def _error(self, what: str, hint: str) -> ContractError:
+        return ContractError(f"{self._launcher.program.source} {what}", hint)
+
+    def _break(self, what: str, hint: str) -> None:
+        """End the run at once: what the program says from now on proves nothing."""
+        if not self.has_ended:
+            self._launcher.fail(self._error(what, hint))
+            self.remove()
+
+
+class _Elector(_Running):
+    _terms, _leads = 0, False
+
+    async def ready(self) -> None:
+        await self._launcher.has_led.wait()
+
+    def why_not_ready(self) -> ContractError:
+        what = f"did not print {LEADING.decode()!r} within {self._launcher.start_s:g} s{self._last_words()}"
+        return self._error(what, "let it end each line with a newline and flush stdout; if it is slow, raise patience")
+
+    async def open(self, name: str, *address: str) -> dict[str, bool]:
+        return self._launcher.program.methods
+
+    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> int:
+        """Return for which time the worker leads now, from 1; 0 if it does not lead."""
+        await self._awake.wait()
+        return self._terms if self._leads and not self.has_ended else 0
+
+    def _take(self, line: bytes) -> None:
+        if line not in (LEADING, STOPPED):
+            what = f"printed {shown(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
+            self._break(what, "print all else to stderr")
+            return
+        self._terms += line == LEADING and not self._leads
+        self._leads = line == LEADING
+        if self._leads:
+            self._launcher.has_led.set()
+
+    def _may_exit(self) -> bool:
+        """Many electors exit when they lose the leadership, and let their supervisor start them again."""
+        return self._terms > 0
+
+
+class _Lock(_Running):
+    _answer: asyncio.Future[Answer | None] | None = None
+    _is_open, _refusal, _acquire = False, "", "acquire"
+    _grant: Any = None
+
+    async def ready(self) -> None:
+        while not (self._is_open or self.has_ended):
+            try:
+                await self.open(self._name)
+            except OpError as error:
+                self._refusal = error.error
+                await asyncio.sleep(RETRY_S)
+
+    def why_not_ready(self) -> ContractError:
+        limit = f"within {self._launcher.start_s:g} s"
+        if self._refusal:
+            return self._error(f"did not connect {limit}: {shown(self._refusal.encode())}", "check its address")
+        return self._error(f"did not answer open {limit}{self._last_words()}", _UNANSWERED)
+
+    async def open(self, name: str, *address: str) -> dict[str, bool]:
+        if not self._is_open:
+            servers = self._address.nodes if self._address else []
+            nodes = {f"n{number}": each.host for number, each in enumerate(servers, 1)}
+            where = {"node": "n1", "ip": nodes["n1"], "nodes": nodes, "address": str(self._address)} if nodes else {}
+            await self._result("open", {**where, "worker": self._name})
+            self._is_open = True
+        return self._launcher.program.methods
+
+    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> bool | None:
+        """Return whether `acquire` got the lock, and None for `release`."""
+        try:
+            if method == "acquire":
+                self._grant = await self._take_lock()
+            else:
+                await self._result(method, {"grant": self._grant})
+        except AnsweredNo:
+            if method == "acquire":
+                return False
+            raise Definite("refused") from None
+        except asyncio.CancelledError:
+            if method not in self._launcher.answered:
+                self._break(f"did not answer its first {method}{self._last_words()}", _UNANSWERED)
+            raise
+        if trap is not None and trap.aim.includes(END):
+            await trap.reached(END)
+            await self._require_running()
+        return method == "acquire" or None
+
+    async def _take_lock(self) -> dict[str, Any]:
+        """Return the grant, with its key as in the protocol of client programs."""
+        asked = {"key": self._launcher.key, "ttl_s": self._launcher.promises.timeout or FOR_EVER_S}
+        grant = await self._result(self._acquire, asked)
+        return asked | (grant if isinstance(grant, dict) else {})
+
+    async def _result(self, method: str, arguments: Mapping[str, Any]) -> Any:
+        """Send a request, and return the value of its answer.
+
+        Raises:
+            OpError: the answer is not ok, or the program has ended.
+        """
+        answer = await self._ask(msgspec.json.encode({"facet": "lock", "f": method, **arguments}))
+        try:
+            if answer.type != "unsupported":
+                self._launcher.answered.add(method.removeprefix("try_"))
+            if (value := result_of(answer)) is not False:
+                return value
+            self._break(f"answered {method} with ok and the value false", 'answer {"type": "no"} for a refusal')
+        except NotLeader as refusal:  # a worker keeps its slot
+            raise Definite(refusal.error) from None
+        except Unsupported:
+            if method == "acquire":
+                self._acquire = "try_acquire"
+                return await self._result(self._acquire, arguments)
+            self._break(f"does not support {method}", "a lock needs open, release, and acquire or try_acquire")
+        raise Indefinite("its program broke the protocol")
+
+    async def _ask(self, request: bytes) -> Answer:
+        """Return the answer to a request. The answer to one that was cancelled is dropped first."""
+        assert self._process.stdin is not None
+        if self._answer is not None:
+            await asyncio.shield(self._answer)
+        await self._require_running()
+        self._answer = asyncio.get_running_loop().create_future()
+        self._process.stdin.write(request + b"\n")
+        if (answer := await asyncio.shield(self._answer)) is None:
+            raise Indefinite("its process has ended")
+        return answer
+
+    def _take(self, line: bytes) -> None:
+        try:
+            answer = answer_in(line)
+        except ValueError as error:
+            self._break(str(error), PROTOCOL)
+            return
+        if self._answer is None or self._answer.done():
+            self._break(f"printed {shown(line)!r} without a request", PROTOCOL)
+        else:
+            self._answer.set_result(answer)
+
+    def _end(self, is_killed: bool) -> None:
+        if self._answer is not None and not self._answer.done():
+            self._answer.set_result(None)
+        super()._end(is_killed)
+
+
+_UNANSWERED: Final = "let it answer each request with one line and flush stdout; if it is slow, raise patience"
+
+
+@dataclass
+class Launcher:
+    """Starts and removes the programs of one run. Implements slots.Starter.
+
+    Attributes:
+        key: names the lock, and is a part of the workers' names. No earlier run has left anything under it.
+        has_begun: whether the first programs were ready. Until then, a program that exits ends the run.
+        has_led: is set when the first elector leads.
+        answered: the requests that some program has answered. One that none has, and that times out, ends the run.
+        crashed: the slots whose last program has ended by itself.
+    """
+
+    program: Program
+    promises: Promises
+    run: Run
+    key: str = field(default_factory=lambda: f"kingslayer-{secrets.token_hex(3)}")
+    has_begun: bool = False
+    has_led: asyncio.Event = field(default_factory=asyncio.Event)
+    answered: set[str] = field(default_factory=set)
+    crashed: set[str] = field(default_factory=set)
+    _numbers: itertools.count[int] = field(default_factory=itertools.count)
+    _started: list[_Running] = field(default_factory=list)
+
+    @property
+    def start_s(self) -> float:
+        """How long the first programs may take to get ready."""
+        return START_PATIENCES * self.promises.patience
+
+    def log(self, slot: str) -> Path:
+        """Return the file that gets the stderr of a slot's programs."""
+        (folder := self.run.folder.path / NODES / slot).mkdir(parents=True, exist_ok=True)
+        return folder / "worker.log"
+
+    def fail(self, error: HarnessError) -> None:
+        """End the run."""
+        self.run.stop.fail(error)
+
+    async def start(self, slot: str, address: Address | None) -> Process:
+        """Return a new program of a slot.
+
+        Raises:
+            UsageError: it cannot be executed. That also ends the run.
+        """
+        if slot in self.crashed:
+            self.crashed.remove(slot)
+            await asyncio.sleep(RETRY_S)
+        name = f"{slot}-{self.key.rpartition('-')[2]}-{next(self._numbers)}"
+        running = (_Elector if self.program.elects else _Lock)(self, slot, name, address)
+        self._started = [*(each for each in self._started if not (each.life and each.life.done())), running]
+        try:
+            await running.start()
+        except OSError as error:
+            hint = "check that it is a program for this machine, or a script that begins with #!"
+            self.fail(failure := UsageError(f"{self.program.source} cannot be started: {error.strerror}", hint))
+            raise failure from None
+        return running
+
+    def remove(self, process: Process) -> None:
+        """Kill a program with its children."""
+        assert isinstance(process, _Running)
+        process.remove()
+
+    async def ready(self) -> None:
+        """Wait until the first programs work, so that their start takes nothing from the time limit.
+
+        Raises:
+            ContractError: they take too long.
+        """
+        waits = {asyncio.create_task(each.ready()): each for each in self._started}
+        try:
+            _, late = await asyncio.wait(waits, timeout=self.start_s)
+        finally:
+            for task in waits:
+                task.cancel()
+        if late:
+            raise next(each for task, each in waits.items() if task in late).why_not_ready()
+        self.has_begun = True
+
+    async def close(self) -> None:
+        """Kill all programs, and wait until they are gone."""
+        for each in self._started:
+            each.remove()
+        await asyncio.gather(*(each.life for each in self._started if each.life))
+
+
+@asynccontextmanager
+async def launching(program: Program, promises: Promises, run: Run) -> AsyncIterator[Launcher]:
+    """Yield the launcher of a run's programs. None of their processes is left after the block."""
+    launcher = Launcher(program, promises, run)
+    try:
+        yield launcher
+    finally:
+        await launcher.close()
