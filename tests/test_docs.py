@@ -34,6 +34,7 @@ from kingslayer.harness.batch.night.plan import Night, read_toml, series_of
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.subjects.described import Described
 from kingslayer.harness.subjects.maelstrom import run as maelstrom
 from kingslayer.harness.trial import run as trial
 from kingslayer.history.op import EventType, Op
@@ -76,6 +77,7 @@ def read_described(path: Path) -> object:
 
 
 READERS: dict[str, Callable[[Path], object]] = {
+    "workers": lambda path: Described(str(path), {}, str),
     "host": lambda path: read_hosts(str(path)),
     "runs": lambda path: series_of(read_toml(path, Night), path),
     "finding": read_known,
@@ -159,6 +161,8 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     Path("hosts.toml").write_text('[[host]]\nname = "lab1"\n')
     monkeypatch.syspath_prepend(ROOT / "examples")
     monkeypatch.syspath_prepend(ROOT / "examples/simulated_locks")
+    Path("examples").symlink_to(ROOT / "examples")
+    monkeypatch.setattr(Described, "run", stop)
     monkeypatch.setattr(session, "run", accept)
     monkeypatch.setattr(trial, "try_system", stop)
     monkeypatch.setattr(night, "run_batch", stop)
