@@ -21,7 +21,8 @@ FIRST_S: Final = 2.0
 REST_S: Final = 2.0
 """The usual time between two episodes, in which the cluster settles."""
 RUN_S: Final = 16.0
-"""A run of the search has as many episodes as fit into this time; two if they fit into twice as much."""
+"""A run of the search has as many episodes as fit into this time. It takes up to twice as long for EPISODES_FEW."""
+EPISODES_FEW: Final = 3
 EPISODES_MAX: Final = 8
 BOOT_S: Final = 5.0
 """About what a run takes besides its time limit."""
@@ -50,8 +51,8 @@ class Case(NamedTuple):
         shift_s = ordered[0].start_s
         episode = (replace(at(each, each.start_s - shift_s, each.stop_s - shift_s), episode=0) for each in ordered)
         case = cls(config, tuple(episode), round(rest_s, 1))
-        least = 2 if case.try_s <= RUN_S else 1
-        return case.times(min(EPISODES_MAX, max(least, int(RUN_S / case.try_s))))
+        least = min(EPISODES_FEW, int((2 * RUN_S - FIRST_S) / case.try_s))
+        return case.times(min(EPISODES_MAX, max(1, least, int(RUN_S / case.try_s))))
 
     @property
     def is_repeated(self) -> bool:

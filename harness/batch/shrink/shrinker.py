@@ -123,6 +123,10 @@ class Shrinker:
     def _has_time(self, share: float) -> bool:
         return self._trials.used() < share
 
+    def _begin(self, step: str, share: float) -> None:
+        if self._has_time(share):
+            self._tell(f"{step}: {self.kept[-1]}")
+
     def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
         for case, more in self._trials.run(cases):
             self._hit += [case] * bool(more.runs.hits and not self.tally(case).runs.hits)
@@ -168,7 +172,7 @@ class Shrinker:
 
     def _raise(self) -> None:
         """Try other forms of the best case. One that seems better becomes the best, and must then prove it."""
-        self._tell(f"raising the rate of: {self.kept[0]}")
+        self._begin("raising the rate of", RAISE_SHARE)
         for turn in (1, 2):
             while self._has_time(RAISE_SHARE):
                 tally = self.tally(best := self.kept[0])
@@ -182,7 +186,7 @@ class Shrinker:
 
     def _remove(self) -> None:
         """Try the smaller cases of the best one in their order. Each needs two hits, so two runs go side by side."""
-        self._tell(f"removing what does not matter from: {self.kept[0]}")
+        self._begin("removing what does not matter from", REMOVE_SHARE)
         self._note_rate()
         while changes := [*islice(self._changes(), (self._trials.jobs + 1) // 2)]:
             if not self._has_time(REMOVE_SHARE):
@@ -224,7 +228,7 @@ class Shrinker:
 
     def measure(self) -> None:
         """Measure the best case with new runs. If its rate has fallen, go back to the case that it came from."""
-        self._tell(f"measuring: {self.kept[-1]}")
+        self._begin("measuring", 1)
         while (left := FINAL_RUNS - self.measured.total) > 0 and self._has_time(1):
             case = self.kept[-1]
             for more in self._run([case] * min(left, self._trials.jobs)):
