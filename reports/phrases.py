@@ -30,6 +30,7 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "acquire": (
         "got the lock for {ttl_s} s, with the token {token}",
         "got the lock for {ttl_s} s",
+        "got the lock in the mode {mode}",
         "got the lock with the token {answer}",
         "got the lock",
     ),

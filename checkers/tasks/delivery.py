@@ -91,11 +91,13 @@ class Succession:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
         expires: whether they do.
         lasts_for_ever: whether they are known not to. Then a request that is cancelled must leave nothing behind.
+        is_shared: whether several workers may hold the lock at once. Then each of them must have given it back.
     """
 
     wait_s: float
     expires: bool
     lasts_for_ever: bool = False
+    is_shared: bool = False
     name = "succession"
 
     def check(self, history: History) -> Verdict:
@@ -108,8 +110,9 @@ class Succession:
             return verdict_of(self.name, ())
         grant, ending, lives = last.grant, last.ending, Lives(history)
         retry = _answered_retry(history, last)
-        is_given_back = retry or (ending and ending.answer and ending.invocation.f != "die")
-        settled = {each.row for hold in holds if retry or hold is not last for each in _releases(hold)}
+        kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not _is_given_back(history, hold)}
+        is_given_back = not kept
+        settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
         doubts = [each for each in operations if lives.is_in_doubt(each) and each.row not in settled]
         if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
             doubts.append(ending)  # a fault may have kept it from the server
@@ -139,6 +142,11 @@ class Succession:
 
 def _releases(hold: Hold) -> list[Operation]:
     return [each for each in (hold.ending, *hold.retries) if each and each.invocation.f == "release"]
+
+
+def _is_given_back(history: History, hold: Hold) -> bool:
+    ending = hold.ending
+    return bool((ending and ending.answer and ending.invocation.f != "die") or _answered_retry(history, hold))
 
 
 def _answered_retry(history: History, hold: Hold) -> Operation | None:

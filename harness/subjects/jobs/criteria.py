@@ -9,6 +9,7 @@ import msgspec
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.jobs.losses import AtLeastOnce
+from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
 from kingslayer.checkers.jobs.repeats import JOBS_MIN, AtMostOnce, NeverAtTheSameTime
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.options.config import RunRecord
@@ -17,17 +18,21 @@ Promise = Literal["at least once", "at most once", "never at the same time"]
 PROMISES: Final[tuple[Promise, ...]] = get_args(Promise)
 
 
-class Settings(msgspec.Struct, frozen=True):
+class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     """The arguments of `JobQueue` that RunConfig lacks, and the workers' names. They are the settings in run.json."""
 
     promises: tuple[Promise, ...]
     workers: tuple[str, ...]
     patience: float
     longest_job: float
+    period: float = 0.0
 
 
 def criteria(record: RunRecord) -> Criteria:
     """Return the checker of each promise."""
     settings = record.settings_as(Settings)
     every: list[Checker] = [AtLeastOnce(settings.patience, settings.workers), AtMostOnce(), NeverAtTheSameTime()]
-    return Criteria(lambda: [each for each in every if each.name in settings.promises], Stats(often=JOBS_MIN))
+    if settings.period:
+        every = [EveryPeriod(settings.period, settings.patience), OncePerPeriod(settings.period)]
+    stats = Stats(min_ok=JOBS_MIN, often=JOBS_MIN) if settings.period else Stats(often=JOBS_MIN)
+    return Criteria(lambda: [each for each in every if each.name in settings.promises], stats)

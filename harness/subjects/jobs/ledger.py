@@ -27,6 +27,8 @@ class Ledger:
         patience_s: how long the queue may take to hand out a job again.
         missing: the jobs that were acknowledged, and have not run to their end.
         ready: the workers that have begun a job since their last disturbance.
+        runs: how many have begun.
+        is_periodic: whether the workers fire the one job by themselves.
         traffic: notices workers that go round their links.
     """
 
@@ -35,6 +37,8 @@ class Ledger:
     patience_s: float
     missing: set[str] = field(default_factory=set)
     ready: set[str] = field(default_factory=set)
+    runs: int = 0
+    is_periodic: bool = False
     traffic: Traffic = field(default_factory=lambda: Traffic({}))
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
     _submitted_by: dict[str, str] = field(default_factory=dict)
@@ -47,12 +51,18 @@ class Ledger:
         """Return whether a job was submitted, or may have been."""
         return job in self._submitted_by
 
+    def register(self) -> str:
+        """Return the name of the periodic job."""
+        self.is_periodic, self._submitted_by["j1"] = True, SUBMIT
+        return "j1"
+
     def is_probe(self, job: str) -> bool:
         """Return whether a job was submitted after the time limit."""
         return self._submitted_by[job] == PROBE
 
     def began(self, job: str, worker: str) -> None:
         """Note the beginning of a run."""
+        self.runs += 1
         self.traffic.told(worker, job)
         self._waiting.pop(job, None)
         if worker not in self.ready or not (self.is_probe(job) or job in self._ended):

@@ -11,6 +11,7 @@ from typing import Any
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.jobs.criteria import PROMISES, Promise, Settings
+from kingslayer.harness.subjects.jobs.periodic import PERIODS, Schedulers
 from kingslayer.harness.subjects.jobs.subject import Queue
 from kingslayer.harness.subjects.shared import checks
 from kingslayer.harness.subjects.shared.commands import ADDRESS, words_of
@@ -18,6 +19,7 @@ from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.variation import varied
 from kingslayer.history.op import JOBS
 from kingslayer.history.verdict import Summary
+from kingslayer.options.limits import RUN_S_MAX
 
 
 @dataclass(frozen=True)
@@ -69,21 +71,48 @@ class JobQueue:
         __tracebackhide__ = True
         return checks.complete(lambda: self._subject(promises), depth=1)
 
-    def _subject(self, promises: Sequence[Promise], name: str = "") -> tuple[Queue, Path]:
+    def check_periodic(self, period: float, *promises: Promise) -> Summary:
+        """Check a periodic job, and return the summary of a valid run.
+
+        `submit` is called once, before the workers start, and registers the job. Each worker runs a scheduler.
+
+        Args:
+            period: seconds from one firing to the next.
+            promises: "at most once": no period fires twice. "at least once": each period fires while there is no fault.
+                By default both.
+
+        Raises:
+            AnomalyFound, Inconclusive, UsageError, ContractError: as for `check`.
+        """
+        __tracebackhide__ = True
+        return checks.complete(lambda: self._schedulers(period, promises or PROMISES[:2]), depth=1)
+
+    def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[Queue, Path]:
+        if type(period) not in (int, float) or not 0 < PERIODS * period <= RUN_S_MAX:
+            raise UsageError(f"period={period!r} is not possible: give a few seconds at most, and more than 0")
+        if wrong := [each for each in promises if each not in PROMISES[:2]]:
+            raise UsageError(
+                f"a periodic job has no promise {wrong[0]!r}: choose from {PROMISES[0]!r}, {PROMISES[1]!r}"
+            )
+        return self._subject(promises, period=float(period))
+
+    def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[Queue, Path]:
         if (wrong := [each for each in promises if each not in PROMISES]) or not promises:
             what = f"there is no promise {wrong[0]!r}" if promises else "check needs a promise"
             raise UsageError(f"{what}: choose from {', '.join(map(repr, PROMISES))}")
         if not callable(self.submit):
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
         values, command = checks.read_arguments(self), self._command()
-        workload = "-and-".join(promises).replace(" ", "-")
-        given = checks.config_of(JOBS, name or _name_of(command), workload, values, 20.0 if values["faults"] else 5.0)
+        workload = "periodic-" * bool(period) + "-and-".join(promises).replace(" ", "-")
+        usual_s = max(20.0 if values["faults"] else 5.0, PERIODS * period)
+        given = checks.config_of(JOBS, name or _name_of(command), workload, values, usual_s)
         config, store = varied(given, self.store)
         workers = tuple(f"w{number + 1}" for number in range(config.concurrency))
-        settings = Settings(tuple(promises), workers, float(self.patience), float(self.longest_job))
+        longest_s = min(self.longest_job, period / 4 or self.longest_job)  # schedulers may skip a job that still runs
+        settings = Settings(tuple(promises), workers, float(self.patience), float(longest_s), period)
         server = None if self.server is None else Server.of(self.server)
         may_go_on = self.time_limit is None and config is given
-        return Queue(self.submit, command, config, settings, server, may_go_on), Path(store)
+        return (Schedulers if period else Queue)(self.submit, command, config, settings, server, may_go_on), Path(store)
 
     def _command(self) -> list[str]:
         words = words_of(self.worker, "the worker's command")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 import reprlib
 import secrets
 from collections import Counter
@@ -15,6 +16,7 @@ from typing import Final
 from msgspec import UNSET
 
 from kingslayer.api.errors import ContractError
+from kingslayer.checkers.jobs.periods import DUE
 from kingslayer.checkers.jobs.runs import ALIVE, RUN
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.subjects.jobs.ledger import Ledger
@@ -90,6 +92,7 @@ class Runs:
         except (OSError, EOFError, asyncio.LimitOverrunError):
             return
         name, _, worker = line.decode(errors="replace").strip().partition(" ")
+        worker, _, due = worker.partition(" ")
         job, _, suffix = name.partition("-")
         if suffix != self._suffix:  # of an earlier run that had the same port
             return
@@ -100,7 +103,15 @@ class Runs:
                 self._ledger.ready.add(worker)
                 await asyncio.sleep(2 * ASK_S)  # or the fastest worker might get all
                 return
-            await self._accompany(job, worker, reader, writer)
+            await self._accompany(job, job + self._dated(due), worker, reader, writer)
+
+    def _dated(self, due: str) -> str:
+        """Return what follows the name of a periodic job that tells when it was due."""
+        if due and not re.fullmatch(r"\d{1,15}(\.\d+)?", due):
+            raise ContractError(
+                f"a job was due at {reprlib.repr(due)}: give that time in seconds, such as 1700000000.5"
+            )
+        return f"{DUE}{due}" if due and self._ledger.is_periodic else ""
 
     def _require_known(self, job: str, worker: str) -> None:
         if worker not in self._ledger.workers:
@@ -110,11 +121,11 @@ class Runs:
             raise ContractError(f"run_job got {reprlib.repr(job)}: give it the str that submit got")
 
     async def _accompany(
-        self, job: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, job: str, name: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Record one run. The job returns when its connection is closed, so only after its end was recorded."""
         recorder, process = self._run.recorder, next(self._processes)
-        end_ns = recorder.record(process, "invoke", RUN, worker, job, job) + int(self._length_s(job) * 1e9)
+        end_ns = recorder.record(process, "invoke", RUN, worker, name, name) + int(self._length_s(job) * 1e9)
         self._ledger.began(job, worker)
         self._latest = worker
         await self._reached(worker, job, "take")
@@ -129,7 +140,7 @@ class Runs:
                 await asyncio.sleep(min(ASK_S, (end_ns - recorder.now_ns()) / 1e9))
         at_end, observed = late == 2, UNSET if alive_ns is None else {ALIVE: alive_ns}
         error = None if at_end else "the job was cut short"
-        recorder.record(process, "ok" if at_end else "fail", RUN, worker, job, job, observed, error)
+        recorder.record(process, "ok" if at_end else "fail", RUN, worker, name, name, observed, error)
         self._ledger.stopped(job, at_end=at_end)
         if at_end:
             with suppress(OSError):

@@ -104,6 +104,7 @@ class Queue(Subject):
                 self._ledger.traffic = traffic_of(self.schedule, self._served.relays)
             daemons = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
             await stack.enter_async_context(self._runs.listening())
+            await unless(run.stop, self._begin())
             for name in names:
                 daemon = Daemon(self._command_of(name, path), self._log(name), cwd=self.cwd)
                 daemons.push_async_callback(daemon.close)
@@ -161,6 +162,9 @@ class Queue(Subject):
     def _last_words(self, name: str) -> str:
         said = last_words(self._log(name).read_bytes())
         return said and f"{said} (see {self._log(name)})"
+
+    async def _begin(self) -> None:
+        """Do what must come before the start of the workers."""
 
     async def _warm_up(self) -> None:
         """Submit jobs until each worker has run one. Some may stand by, so the others wait for the patience only.

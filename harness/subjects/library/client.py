@@ -125,7 +125,7 @@ class FunctionClient:
             case "claim":
                 return await self._claim()
             case "acquire":
-                await self._acquire()
+                await self._acquire(f"acquire_{call.value['mode']}" if call.value else "acquire")
             case "release":
                 await self._release(is_retry=call.value == AGAIN)
             case "lead" if CAMPAIGN in self._shared.methods:
@@ -148,9 +148,9 @@ class FunctionClient:
         await self.close(is_polite)
         await self.open()
 
-    async def _acquire(self) -> None:
+    async def _acquire(self, method: str) -> None:
         try:
-            if not await self._call("acquire"):
+            if not await self._call(method):
                 raise Definite("the lock is taken", None)
         except Definite:
             self._board.refusals += 1

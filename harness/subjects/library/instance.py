@@ -28,7 +28,7 @@ MISTAKES: Final = (TypeError, NameError, AttributeError)
 """These exceptions end the run. After any other one, the outcome of the call is unknown."""
 
 ANSWERS: Final[Mapping[str, tuple[Any, str]]] = {
-    "acquire": (bool, "True or False"),
+    **dict.fromkeys(("acquire", "acquire_read", "acquire_write"), (bool, "True or False")),
     "leader": (str | None, "a worker's name or None"),
     "claim": (str | None, "the str that submit got, or None"),
 }

@@ -21,6 +21,7 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         deadline: None unless the library elects by callbacks.
+        permits: how many workers may hold the lock at once. None for a read-write lock.
     """
 
     timeout: float | None
@@ -29,6 +30,12 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
     patience: float
     deadline: float | None = None
     renews: bool = False
+    permits: int | None = 1
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether several workers may hold the lock at once."""
+        return self.permits != 1
 
     @property
     def tested_timeout_s(self) -> float | None:

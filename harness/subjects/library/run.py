@@ -11,7 +11,7 @@ from typing import Annotated, cast
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.library.instance import Connect, Recipe, Refusal
 from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.subject import CLAIMS, LEADER, LOCK, Kind, Library
+from kingslayer.harness.subjects.library.subject import CLAIMS, LEADER, LOCK, READ_WRITE, SEMAPHORE, Kind, Library
 from kingslayer.harness.subjects.shared import checks
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.variation import varied
@@ -87,6 +87,23 @@ class Workers:
         __tracebackhide__ = True
         return self._check(LOCK)
 
+    def check_semaphore(self, permits: int) -> Summary:
+        """Check that at most `permits` workers hold the semaphore at once, and that somebody gets it when it is free.
+
+        The methods are those of `check_lock`. There must be more workers than permits.
+        """
+        __tracebackhide__ = True
+        return self._check(SEMAPHORE, permits)
+
+    def check_read_write_lock(self) -> Summary:
+        """Check that a writer holds the lock alone, and that a writer gets it when it is free.
+
+        The methods are `acquire_read()` and `acquire_write()`, which return whether the worker got the lock, and
+        `release()`, which gives back what it got last.
+        """
+        __tracebackhide__ = True
+        return self._check(READ_WRITE, None)
+
     def check_leader(self) -> Summary:
         """Check that one worker at a time is told that it leads, and that each leader gets a successor.
 
@@ -111,13 +128,17 @@ class Workers:
             tuple(self.refusals) if isinstance(self.refusals, list | tuple | set) else (cast(Refusal, self.refusals),)
         )
 
-    def _check(self, kind: Kind) -> Summary:
+    def _check(self, kind: Kind, permits: int | None = 1) -> Summary:
         __tracebackhide__ = True
-        return checks.complete(lambda: self._subject(kind), depth=2)
+        return checks.complete(lambda: self._subject(kind, permits), depth=2)
 
-    def _subject(self, kind: Kind) -> tuple[Library, Path]:
+    def _subject(self, kind: Kind, permits: int | None = 1) -> tuple[Library, Path]:
         self._require_usable()
         values = checks.read_arguments(self)
+        if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
+            raise UsageError(
+                f"permits={permits!r} is not possible: give a whole number from 1, below count={self.count}"
+            )
         timeout_s = values.get("timeout")
         usual_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
         given = checks.config_of("library", self._name, kind.name, values, usual_s)
@@ -133,6 +154,7 @@ class Workers:
             values["patience"],
             values.get("deadline"),
             self.renews,
+            permits,
         )
         server = None if self.server is None else Server.of(self.server)
         recipe = Recipe(self.connect, self._refusals, values["virtual_time"])

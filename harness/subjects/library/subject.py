@@ -71,6 +71,8 @@ class Kind(NamedTuple):
 
 CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("fail",))
 LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
+SEMAPHORE: Final = LOCK._replace(name="semaphore")
+READ_WRITE: Final = Kind("read-write", Work.lock, ("acquire_read", "acquire_write", "release"))
 LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
 ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
 

@@ -7,6 +7,7 @@ winner gives back at once and asks again, so that rare races get their chance. S
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from collections.abc import Generator as Steps
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from typing import Final
 
 from kingslayer.checkers.locks.holders import HOLDS_MIN
 from kingslayer.checkers.locks.renewals import CALM_TIMEOUTS, LAPSES_MIN, LONG_TIMEOUTS
+from kingslayer.checkers.locks.shared import READ, WRITE
 from kingslayer.checkers.locks.workers import AGAIN
 from kingslayer.generator.script import Script
 from kingslayer.harness.subjects.library.board import Board
@@ -45,6 +47,10 @@ SETTLE_S: Final = 1.0
 
 STALLS_S_MAX: Final = 3.0
 """Workers wait this much longer at most because of gaps, which calls that hang cause too."""
+
+READERS: Final = (0.8, 0.2)
+READERS_S: Final = 0.5
+"""The shares of the requests for reading, which take turns of this length. Or readers would starve the writers."""
 
 LULL: Final = 0.6
 """In this share of a long hold, nobody asks. A request that is refused may keep a lock fresh, and so hide its end."""
@@ -116,6 +122,7 @@ class Work:
     _is_handed_over: bool = False
     _resigns: bool = False
     _provoked: object = None
+    _modes: Counter[bool] = field(default_factory=Counter)
     _overdue: int = 0
     _slow_s: float = math.inf
     _lapses: list[bool] = field(default_factory=list)
@@ -166,7 +173,8 @@ class Work:
             yield from self._release_again(slot)
         while self._needs_grant():
             yield self._next_round_s(has_won)
-            if has_won := (yield Call("acquire")) == "ok":
+            if has_won := (yield Call("acquire", None, mode := self._mode(random))) == "ok":
+                self._modes[mode == READ] += not self._is_rush()
                 is_last = self._granted(slot)
                 yield from self._hold(slot, Call("release"), random)
                 if is_last:
@@ -214,6 +222,18 @@ class Work:
                 if is_last:
                     return
 
+    def _mode(self, random: Random) -> dict[str, str] | None:
+        """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""
+        if self.promises.permits is not None:
+            return None
+        share = READERS[int(self.now_s() / READERS_S) % len(READERS)] if self._running() or self._lacks_modes() else 0
+        return READ if random.random() < share else WRITE
+
+    def _lacks_modes(self) -> bool:
+        """Return whether a read-write lock has had too few readers or writers, and there is still time for more."""
+        is_in_time = self.now_s() < max(self.promises.time_limit, self._calm_s) + self.promises.patience
+        return self.promises.permits is None and min(self._modes[True], self._modes[False]) < GRANTS_MIN and is_in_time
+
     def _until_next(self, period_s: float) -> float:
         """Return the time until the next multiple of a period. Rounded to 0, it would stop virtual time."""
         return max(period_s - self.now_s() % period_s, period_s / 100)
@@ -249,7 +269,7 @@ class Work:
     def _granted(self, slot: str, least: int = GRANTS_MIN) -> bool:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
-        is_last = not self._running() and self._grants >= least and not self._renews()
+        is_last = not self._running() and self._grants >= least and not (self._renews() or self._lacks_modes())
         self._is_handed_over |= is_last and self.board.holder not in (None, slot)
         self.board.granted(slot)
         self._progress_s = self.now_s()
@@ -301,7 +321,7 @@ class Work:
         while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < until_s:
             yield ROUND_S
         is_taken = board.holder == slot and (board.refusals > refusals or not (refusals or self.is_cut_off()))
-        if self.promises.checks_owner or is_taken:
+        if self.promises.checks_owner or (is_taken and not self.promises.is_shared):
             yield Call("release", None, AGAIN)
 
     def _renews(self) -> bool:

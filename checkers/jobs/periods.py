@@ -1,0 +1,205 @@
+"""The checkers of periodic jobs: each period fires once, however many schedulers there are.
+
+One `submit` registers the job, and each `run` is a firing. If the job tells for which time it was due, the name of the
+run is that of the job, DUE and that time in seconds.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.jobs.repeats import JOBS_MIN
+from kingslayer.checkers.jobs.runs import SUBMIT, runs_of
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.words import seconds
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.op import ENDED
+from kingslayer.history.stalls import stalls
+from kingslayer.history.verdict import Verdict
+
+DUE: Final = "@"
+WATCHED: Final = "watched"
+"""`f` of the event until which all firings were recorded."""
+SPARE: Final = 3
+"""So many firings may come beyond the whole periods: one at once, one on the boundary, and one a little early."""
+
+
+class Firing(NamedTuple):
+    """One run of the job, and the time for which it was due if it has told that."""
+
+    operation: Operation
+    worker: str
+    due_s: float | None
+
+    @property
+    def at_ns(self) -> int:
+        """When it began, at the latest."""
+        return self.operation.begin_ns
+
+
+@dataclass(frozen=True, slots=True)
+class OncePerPeriod:
+    """No period fires twice.
+
+    Detects: "period fired twice": two firings were due within half a period. If the job does not tell when it was due:
+    it has fired more often than there have been periods since its registration.
+
+    Cannot detect: without due times, SPARE extra firings, and as many more as there were periods that did not fire.
+
+    Cost: O(n log n).
+
+    Why it is sound: due times come from the scheduler itself, so no delay matters. The count relies only on a job not
+    running much before it is due. So schedulers may fire late, and may catch up on the periods of an outage.
+
+    Args:
+        period_s: the time from one firing to the next.
+    """
+
+    period_s: float
+    name = "at most once"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first period that fired twice. The verdict is unknown if the job hardly fired."""
+        firings = _firings(history)
+        if dated := _by_due(firings):
+            found, proved = self._repeats(dated), f"None of {len(dated):,} periods fired twice."
+        else:
+            found = self._surplus(firings, next(iter(history.operations([SUBMIT])), None))
+            proved = f"The job fired {len(firings):,} times, and never over {SPARE} times more than there were periods."
+        first = min(found, key=lambda finding: finding.seen_ns, default=None)
+        return _judged(self.name, first, firings, proved)
+
+    def _repeats(self, dated: Sequence[tuple[float, Firing]]) -> Iterator[Finding]:
+        for (one_s, one), (other_s, other) in pairwise(dated):
+            if other_s - one_s < self.period_s / 2:
+                first, second = sorted((one, other), key=lambda firing: firing.at_ns)
+                at, again = seconds(first.at_ns, second.at_ns)
+                summary = (
+                    f"{first.worker} began the job that was due at {one_s:.3f} at {at}, and {second.worker} began the "
+                    f"job of the same period at {again}"
+                )
+                events, why = events_of(first.operation, second.operation), "But this period had already fired."
+                yield Finding("period fired twice", summary, events, wrong=second.operation, why=why)
+
+    def _surplus(self, firings: Sequence[Firing], submission: Operation | None) -> Iterator[Finding]:
+        for count, firing in enumerate(firings, 1):
+            length_ns = firing.at_ns - (submission.begin_ns if submission else 0)
+            periods = math.floor(length_ns / 1e9 * (1 + CLOCKS_AGREE) / self.period_s)
+            if count > periods + SPARE:
+                why = f"only {periods} whole periods of {self.period_s:g} s had passed since it was registered"
+                summary = f"the job had fired {count} times by {seconds(firing.at_ns)[0]}, but {why}"
+                recent = (each.operation for each in firings[max(0, count - 2 * SPARE) : count])
+                events = events_of(*filter(None, [submission]), *recent)
+                yield Finding("period fired twice", summary, events, wrong=firing.operation, why=f"But {why}.")
+                return
+
+
+@dataclass(frozen=True, slots=True)
+class EveryPeriod:
+    """Each period fires, as long as there is no fault.
+
+    Detects: "missed period": in a time without faults, the job fired less often than periods passed, or a due time is
+    missing between two others.
+
+    Cannot detect: periods that are missed during a fault or within `wait_s` after it, which many schedulers skip on
+    purpose. Without due times, fewer missed periods than fit into `wait_s`, and one more.
+
+    Cost: O(n log n), and one pass over the firings for each fault.
+
+    Why it is sound: only times without a fault, a stall or the end of a worker count, from the first firing on. A
+    firing may be `wait_s` late, and a scheduler may need as long to take over. So a due time is missing only if all was
+    calm from `wait_s` before the previous firing until `wait_s` after the next one.
+
+    Args:
+        period_s: the time from one firing to the next.
+        wait_s: how late a firing may be, and how long a failover may take.
+    """
+
+    period_s: float
+    wait_s: float
+    name = "at least once"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first missed period. The verdict is unknown unless the job fired after the last heal."""
+        firings = _firings(history)
+        calm = [*_calm(history, firings)]
+        found = [each for begin_ns, end_ns in calm for each in self._missed(firings, begin_ns, end_ns)]
+        healed_ns = max((each.end_ns or NEVER_COMPLETES for each in history.faults), default=0)
+        if not found and firings and firings[-1].at_ns < healed_ns:
+            return Verdict(status="unknown", reasons=("the run ended before the job had fired after the last fault",))
+        proved = f"The job fired {len(firings):,} times, and kept its pace whenever there was no fault."
+        return _judged(self.name, found[0] if found else None, firings, proved)
+
+    def _missed(self, firings: Sequence[Firing], begin_ns: int, end_ns: int) -> Iterator[Finding]:
+        wait_ns, inside = self.wait_s * 1e9, [each for each in firings if begin_ns < each.at_ns <= end_ns]
+        settled_ns = begin_ns if begin_ns == firings[0].at_ns else begin_ns + wait_ns
+        for (one_s, one), (other_s, other) in pairwise(_by_due(firings)):
+            is_calm = settled_ns <= min(one.at_ns, other.at_ns) and max(one.at_ns, other.at_ns) <= end_ns - wait_ns
+            if is_calm and other_s - one_s > 1.5 * self.period_s:
+                why = f"the job that was due at {one_s + self.period_s:.3f} never began, although there was no fault"
+                summary = f"the jobs that were due at {one_s:.3f} and {other_s:.3f} ran, but {why}"
+                events = events_of(one.operation, other.operation)
+                yield Finding("missed period", summary, events, wrong=other.operation, why=f"But {why}.")
+        period_ns, times = self.period_s * 1e9 / (1 - CLOCKS_AGREE), [begin_ns, *(e.at_ns for e in inside), end_ns]
+        best = 0  # the time from which on the job is furthest behind
+        for at in range(1, len(times)):
+            if (fired := at - best - 1) < (times[at] - times[best] - wait_ns) // period_ns - 1:
+                yield self._behind(firings, times[best], times[at], fired)
+                return
+            best = at if times[at] - times[best] < (at - best) * period_ns else best
+
+    def _behind(self, firings: Sequence[Firing], begin_ns: int, end_ns: int, fired: int) -> Finding:
+        (begin, end), periods = seconds(begin_ns, end_ns), int((end_ns - begin_ns) / 1e9 / self.period_s)
+        why = f"from {begin} to {end}, without any fault, {periods} periods passed and the job fired {fired} times"
+        before = [each.operation for each in firings if each.at_ns <= begin_ns][-1:]
+        after = [each.operation for each in firings if each.at_ns >= end_ns][:1]
+        return Finding("missed period", why, events_of(*before, *after), why=f"But {why}.", wrong=[*before, *after][-1])
+
+
+def _firings(history: History) -> list[Firing]:
+    """Return the firings in the order of their beginnings.
+
+    Raises:
+        HistoryError: a run is malformed.
+    """
+    found = []
+    for name, runs in runs_of(history).items():
+        try:
+            due_s = float(name.partition(DUE)[2]) if DUE in name else None
+        except ValueError:
+            raise history.malformed(runs[0].operation.invocation, f"a time must follow {DUE} in its key") from None
+        found += [Firing(run.operation, run.worker, due_s) for run in runs]
+    return sorted(found, key=lambda firing: firing.at_ns)
+
+
+def _by_due(firings: Sequence[Firing]) -> list[tuple[float, Firing]]:
+    return sorted(((each.due_s, each) for each in firings if each.due_s is not None), key=lambda pair: pair[0])
+
+
+def _calm(history: History, firings: Sequence[Firing]) -> Iterator[tuple[int, int]]:
+    """Yield the times after the first firing in which nothing was wrong, and all firings were recorded."""
+    if not firings:
+        return
+    events = history.non_client_events
+    end_ns = next((op.time for op in events if op.f == WATCHED), firings[-1].at_ns)
+    troubles = [(each.inject_ns, each.end_ns or NEVER_COMPLETES) for each in history.faults]
+    troubles += [(each.begin_ns, each.end_ns) for each in stalls(history)]
+    troubles += [(op.time, op.time) for op in events if op.f == ENDED]
+    since_ns = firings[0].at_ns
+    for begin_ns, over_ns in [*sorted(troubles), (end_ns, end_ns)]:
+        if since_ns < min(begin_ns, end_ns):
+            yield since_ns, min(begin_ns, end_ns)
+        since_ns = max(since_ns, over_ns)
+
+
+def _judged(checker: str, found: Finding | None, firings: Sequence[Firing], proved: str) -> Verdict:
+    if found is None and len(firings) < JOBS_MIN:
+        reason = f"the job fired only {len(firings)} times, and a verdict needs {JOBS_MIN}"
+        return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
+    return verdict_of(checker, filter(None, [found]), proved=proved)

@@ -1,0 +1,69 @@
+"""Several schedulers of one periodic job as the subject of a run."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+from kingslayer.api.errors import ContractError
+from kingslayer.checkers.jobs.periods import WATCHED
+from kingslayer.checkers.jobs.runs import SUBMIT
+from kingslayer.generator import Generator, Script
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.subjects.jobs.runs import ASK_S
+from kingslayer.harness.subjects.jobs.subject import START_S, Queue
+from kingslayer.history.op import CLIENT, RUN
+
+PERIODS: Final = 10
+"""A run lasts for so many periods, unless the user says otherwise."""
+
+
+class Schedulers(Queue):
+    """A queue whose one job is registered before the workers start, and which they then fire by themselves."""
+
+    async def _begin(self) -> None:
+        """Register the job. Some schedulers read their jobs only when they start."""
+        job, client, record = self._ledger.register(), self.client(CLIENT), self._run.recorder.record
+        self._runs.workers.reach_s += self.settings.period
+        await client.open()
+        try:
+            record(0, "invoke", SUBMIT, CLIENT, job, job)
+            await self._submit_first(client, job)
+            record(0, "ok", SUBMIT, CLIENT, job, job)
+        finally:
+            await client.close()
+
+    async def _warm_up(self) -> None:
+        """Wait for the first firing.
+
+        Raises:
+            ContractError: none comes, or its worker goes round its link.
+        """
+        wait_s = START_S + self.settings.period
+        if not await self._fired(1, wait_s):
+            what = f"no worker called run_job within {wait_s:g} s{self._last_words(self.settings.workers[0])}"
+            raise ContractError(what, "let submit register a periodic job that calls kingslayer.run_job")
+        if self._served:
+            self._served.require_used(min(self._ledger.ready))
+
+    async def _fired(self, times: int, within_s: float) -> bool:
+        """Wait until the job has fired so often from now on, and return whether it did."""
+        count, end_s = self._ledger.runs + times, time.monotonic() + within_s
+        while self._ledger.runs < count and time.monotonic() < end_s and not self._run.stop.is_set():
+            await asyncio.sleep(ASK_S)
+        return self._ledger.runs >= count
+
+    def generator(self, run: Run) -> Generator:
+        """Return a script that only waits for the time limit."""
+
+        def wait() -> Script:
+            yield self.config.time_limit_s
+
+        return self._of_client(wait)
+
+    async def finish(self, run: Run, drive: Drive) -> None:
+        """Give the schedulers time to take over after the last fault, and to show that they go on."""
+        await self._fired(2, 1.1 * self.settings.patience + 3 * self.settings.period + 1)
+        run.recorder.record(RUN, "info", WATCHED, None, None, None)
