@@ -77,6 +77,7 @@ def serve(port, folder, mode):
     journal.seek(0)
     for line in journal.readlines() if mode != "amnesic" else ():
         apply(*line.split())
+    due.update(dict.fromkeys(due, time.monotonic() + LEASE_S))  # each may have been leased before a kill
     socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer(("127.0.0.1", int(port)), Handler).serve_forever()
 

@@ -81,8 +81,8 @@ class OncePerPeriod:
                 first, second = sorted((one, other), key=lambda firing: firing.at_ns)
                 at, again = seconds(first.at_ns, second.at_ns)
                 summary = (
-                    f"{first.worker} began the job that was due at {one_s:.3f} at {at}, and {second.worker} began the "
-                    f"job of the same period at {again}"
+                    f"the job was due once at {one_s:.3f}, but {first.worker} began it at {at}, and {second.worker} "
+                    f"began it again at {again}"
                 )
                 events, why = events_of(first.operation, second.operation), "But this period had already fired."
                 yield Finding("period fired twice", summary, events, wrong=second.operation, why=why)

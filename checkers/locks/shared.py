@@ -58,10 +58,10 @@ class AtMostHolders:
             remarks.append(f"the limit of {self.permits} holders was never reached: at most {most} were seen at once")
         certain = _certain(holds)
         proved = f"In {len(certain):,} grants, no more than {self.permits} workers held the semaphore at once."
-        return _passed(self.name, {"grants": certain}, proved, remarks)
+        return _passed(self.name, holds, {"grants": certain}, proved, remarks)
 
     def _finding(self, others: Sequence[Hold], last: Hold) -> Finding:
-        names = ", ".join(name_of(hold.grant) for hold in others)
+        names = " and ".join(name_of(hold.grant) for hold in others)
         why = f"all {self.permits} permits were taken: {names} had not given theirs back"
         why += "" if self.timeout_s is None else ", and none had expired"
         summary = f"{name_of(last.grant)} got the semaphore at {seconds(last.grant.end_ns)[0]}, but {why}"
@@ -100,7 +100,9 @@ class ReadersOrWriter:
             remarks.append("no two readers were seen to hold the lock at once")
         readers, writers = ([hold for hold in _certain(holds) if _reads(hold) == reads] for reads in (True, False))
         proved = f"Each of {len(writers):,} writers held the lock alone, among {len(readers):,} readers."
-        return _passed(self.name, {"grants for reading": readers, "grants for writing": writers}, proved, remarks)
+        return _passed(
+            self.name, holds, {"grants for reading": readers, "grants for writing": writers}, proved, remarks
+        )
 
     def _finding(self, first: Hold, second: Hold) -> Finding:
         one, other = seconds(first.grant.end_ns, second.grant.end_ns)
@@ -122,7 +124,8 @@ def _reads(hold: Hold) -> bool:
 def _holds(history: History, timeout_s: float | None, checks_owner: bool) -> tuple[list[Hold], list[str]]:
     """Return the holds, and a remark if a late release has ended the check."""
     holds = holds_of(history, timeout_s).get(None, [])
-    late = min((hold.late for hold in holds if hold.late), key=lambda call: call.begin_ns, default=None)
+    calls = (hold.late for hold in holds if hold.late and hold.late.outcome != "fail")
+    late = min(calls, key=lambda call: call.begin_ns, default=None)
     if checks_owner or late is None:
         return holds, []
     for hold in holds:
@@ -137,8 +140,12 @@ def _certain(holds: Sequence[Hold]) -> list[Hold]:
     return [hold for hold in holds if hold.grant.end_ns < hold.until_ns]
 
 
-def _passed(checker: str, evidence: dict[str, list[Hold]], proved: str, remarks: Sequence[str]) -> Verdict:
-    """Return the verdict without an anomaly: unknown if there were too few grants of some sort."""
+def _passed(
+    checker: str, every: Sequence[Hold], evidence: dict[str, list[Hold]], proved: str, remarks: Sequence[str]
+) -> Verdict:
+    """Return the verdict without an anomaly: unknown if most grants were not checked, or too few of some sort."""
+    if 2 * sum(hold.grant.end_ns > hold.disturbed_ns for hold in every) > len(every):
+        return Verdict(status="unknown", reasons=tuple(remarks), cause=Cause.TOO_FEW_OPERATIONS)
     for what, holds in evidence.items():
         if len(holds) < HOLDS_MIN or len({hold.grant.who for hold in holds}) < 2:
             reason = f"only {len(holds)} {what} could be checked, and a verdict needs {HOLDS_MIN}, to 2 workers"

@@ -18,8 +18,10 @@ from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
+from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
 from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
 from kingslayer.checkers.locks.renewals import Renewal
+from kingslayer.checkers.locks.shared import AtMostHolders, ReadersOrWriter
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history.history import History
@@ -34,15 +36,19 @@ from tests.unit.checkers import test_examples_of_the_page as models
 
 FOLDER = ROOT / "docs" / "anomalies"
 MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"
+OF_WORKERS = {
+    "jobs": [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()],
+    "periodic": [OncePerPeriod(1), EveryPeriod(1, wait_s=1)],
+    "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
+    "read-write": [ReadersOrWriter()],
+}
 
 
 def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
     lines = Path(__file__).with_suffix(".jsonl").read_bytes()
     for kind, workload, events in msgspec.json.Decoder(tuple[str, str, list[Op]]).decode_lines(lines):
-        if workload == "jobs":
-            checkers = [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()]
-        elif workload == "library":
-            checkers = [Renewal(1, checks_owner=True)]
+        if workload in OF_WORKERS:
+            checkers = OF_WORKERS[workload]
         elif workload in WORKLOADS:
             checkers = checkers_for(Options.parse({"bin": "", "workload": workload, "availability": "total"}))
         else:

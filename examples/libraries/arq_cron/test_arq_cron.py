@@ -14,17 +14,17 @@ def schedulers(redis_address, tmp_path):
 
     def keeping(seconds):
         worker = ["python", "ticks.py", "{address}", tmp_path / "job", seconds]
-        return JobQueue(register, worker, server=redis_address, faults="pause-worker", interval=5)
+        return JobQueue(register, worker, server=redis_address, faults="pause-worker", interval=5, time_limit=75)
 
     return keeping
 
 
 def test_with_kept_results(schedulers):
     """The result of a firing keeps its id taken."""
-    schedulers(60).check_periodic(1)
+    schedulers(3600).check_periodic(1)
 
 
 @pytest.mark.finds("period fired twice")
 def test_with_the_default(schedulers):
-    """Without a result, a worker that was paused queues the periods again that the others have run meanwhile."""
+    """Without a result, a paused worker queues the periods again that others have run. They run a minute later."""
     schedulers(0).check_periodic(1)

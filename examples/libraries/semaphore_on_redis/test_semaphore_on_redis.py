@@ -27,5 +27,5 @@ def test_without_expiry(redis_address):
 @pytest.mark.finds("too many holders")
 def test_with_expiry(redis_address):
     """The library reads 5 s and 900 µs of Redis's clock as 5.9 s, so it takes healthy holders for stale."""
-    permits = partial(Permits, expiry=1)
-    Workers(permits, server=redis_address, refusals=NotAvailable, timeout=1, time_limit=20).check_semaphore(3)
+    permits = partial(Permits, expiry=2)
+    Workers(permits, server=redis_address, refusals=NotAvailable, timeout=2, time_limit=40).check_semaphore(3)

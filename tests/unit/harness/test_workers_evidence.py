@@ -239,6 +239,5 @@ class Served:
 def test_a_queue_has_a_backlog_when_its_server_is_killed(bug, expected):
     """The claims that the dead server refuses do not explain what it forgets."""
     server = Server(command=[sys.executable, job_queue.__file__, "serve", "{port}", "{folder}", bug or "leases"])
-    # The server forgets its leases in a restart, so a claim is promised for no time to speak of.
-    workers = Workers(Served, server=server, faults="kill-server", count=3, timeout=1e-4, time_limit=8, patience=3)
+    workers = Workers(Served, server=server, faults="kill-server", count=3, timeout=0.4, time_limit=8, patience=3)
     assert verdict_of(workers.check_claims, bug) == expected
