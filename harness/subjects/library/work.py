@@ -287,9 +287,10 @@ class Work:
         return bool(self.board.waiting) or self._is_renewing
 
     def _is_kill_near(self) -> bool:
-        """Return whether the next fault is a kill of the server, and is about to come."""
+        """Return whether a kill of the server is about to come, or only waits for the end of an earlier fault."""
         next_s = self.next_fault_s()
-        return next_s in self.kills_s and next_s < self.now_s() + BACKLOG_S and not self.is_cut_off()
+        due = (at_s for at_s in self.kills_s if next_s <= at_s < self.now_s() + BACKLOG_S)
+        return any(at_s > next_s or not self.is_cut_off() for at_s in due)
 
     def _needs_probe(self) -> bool:
         """Return whether tasks are overdue, and the queue may have dropped them because their workers died too often.
