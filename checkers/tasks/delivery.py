@@ -190,7 +190,7 @@ def _deliveries(history: History) -> int:
     deaths = Counter(
         each.invocation.key
         for each in history.operations(["die"])
-        if each.end_ns < claims[each.invocation.key][-1].grant.end_ns
+        if each.begin_ns < claims[each.invocation.key][-1].grant.end_ns
     )
     return 1 + max(deaths.values(), default=1)
 

@@ -89,10 +89,10 @@ def test_a_claim_that_reached_no_server_explains_nothing():
 
 @pytest.mark.parametrize(("deaths", "expected"), [(1, []), (2, ["lost task"])])
 def test_a_queue_allows_as_many_deliveries_as_it_was_seen_to(deaths, expected):
-    """Two claims in doubt cannot use up three deliveries."""
+    """Two claims in doubt cannot use up three deliveries. The next claim may come while a dead worker is replaced."""
     doubts = [[did(n, "claim", 2, 3, "info")._replace(node=f"w{n}"), gone(f"w{n}", 3, 4)] for n in (1, 2)]
-    claims = [Did("claim", None, None, "ok", "p", 10 + 2 * n, 10.5 + 2 * n, 3) for n in range(deaths + 1)]
-    dies = [Did("die", "p", None, "ok", None, 11 + 2 * n, 11.5 + 2 * n, 3) for n in range(deaths)]
+    claims = [Did("claim", None, None, "ok", "p", 10 + 2 * n, 10.5 + 2 * n, 20 + n) for n in range(deaths + 1)]
+    dies = [Did("die", "p", None, "ok", None, 11 + 2 * n, 13 + 2 * n, 20 + n) for n in range(deaths)]
     assert kinds(Delivery(10, expires=True), did(0, "submit", 0, 1), *doubts, claims, dies, *EMPTY) == expected
 
 
