@@ -86,10 +86,11 @@ while True:
     due += 1
     time.sleep(max(0, due / 10 - time.time()))
     try:
-        os.mkdir(f"{due}-{os.getpid()}" if mode == "each" else str(due))
+        os.mkdir(str(due))
     except FileExistsError:
         continue
-    run_job(job, -1 if mode == "wrong" else due / 10)
+    for _ in range(2 if mode == "repeats" else 1):
+        run_job(job, -1 if mode == "wrong" else due / 10)
 """
 
 
@@ -106,11 +107,11 @@ def schedulers(mode, **more):
 
 
 def test_a_periodic_job():
-    """Schedulers that agree are valid, also in the stored run. Those that each fire are not."""
+    """Schedulers that agree are valid, also in the stored run. One that repeats a period is not."""
     summary = schedulers("agrees").check_periodic(0.1)
     assert check(Path(summary.store), "", None, print)[0].proved == summary.proved
     with pytest.raises(AnomalyFound, match=r"^period fired twice"):
-        schedulers("each", time_limit=2).check_periodic(0.1, "at most once")
+        schedulers("repeats").check_periodic(0.1, "at most once")
 
 
 @pytest.mark.soak
