@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,9 +14,8 @@ import pytest
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import Log
-from kingslayer.harness.plugin.runs import require_valid
-from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.described import Described
+from kingslayer.harness.subjects.shared.checks import complete
 from kingslayer.options.settings_files import describes_workers
 
 
@@ -62,11 +62,7 @@ class _File(pytest.File):
 class _Check(pytest.Item):
     def runtest(self) -> None:
         assert isinstance(self.parent, _File)
-        try:
-            result = self.parent.described.run(options.store(self.config), Log())
-        except Interrupted as error:
-            pytest.exit(error.message, returncode=pytest.ExitCode.INTERRUPTED)
-        require_valid(result, "")
+        complete(partial(self.parent.described.prepare, options.store(self.config), Log()), depth=0)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
         """Return only the message of a verdict or a foreseen error: no Python of the user's is in the traceback."""

@@ -6,6 +6,7 @@ docs/how-to-programs.md explains each key.
 from __future__ import annotations
 
 import dataclasses
+import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
@@ -27,7 +28,7 @@ from kingslayer.harness.subjects.jobs.subject import Queue
 from kingslayer.harness.subjects.library.programs import Program
 from kingslayer.harness.subjects.library.run import Workers, library_of
 from kingslayer.harness.subjects.library.subject import LEADER, LOCK, Library
-from kingslayer.harness.subjects.shared.commands import complete
+from kingslayer.harness.subjects.shared.commands import SERVER, complete
 from kingslayer.harness.subjects.shared.server import NODES, Address, Server, addressed
 from kingslayer.harness.subjects.shared.variation import replay_of
 from kingslayer.options.config import OPTIONS
@@ -126,6 +127,14 @@ class Described:
         Raises:
             HarnessError: the program cannot be built or started, breaks its protocol, or the run fails.
         """
+        return Run(*self.prepare(store, observer), observer).complete(BLOCKED_S)
+
+    def prepare(self, store: Path, observer: Observer) -> tuple[Library | Queue, Path]:
+        """Build the program, and return the subject of a run with its store.
+
+        Raises:
+            UsageError, ClusterError: the program cannot be built, or an argument or the server is wrong.
+        """
         require_linux("a test of programs")
         if self._build:
             observer.phase(f"building: {command_line(self._build)}")
@@ -139,7 +148,7 @@ class Described:
         self._require_program("submit", self._submit)
         subject, store = self._subject(store)
         observer.phase(f"starting {subject.config.concurrency} workers{' and their server' if self._server else ''}")
-        return Run(subject, store, observer).complete(BLOCKED_S)
+        return subject, store
 
     def _read_workers(self, raw: Any) -> tuple[_WorkersTable, dict[str, Any]]:
         where, own = f"{self._file}: [workers]", [*_WorkersTable.__struct_fields__]
@@ -202,7 +211,8 @@ class Described:
 
     async def _submit_job(self, job: str, address: Address | None = None) -> None:
         words = [word.replace("{job}", job) for word in self._submit]
+        env = os.environ | ({SERVER: address} if address else {})
         try:
-            await complete(addressed(words, address) if address else words, cwd=self._folder)
+            await complete(addressed(words, address) if address else words, cwd=self._folder, env=env)
         except OSError as error:
             raise Indefinite(f"its command {error}") from None

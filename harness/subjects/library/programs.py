@@ -46,8 +46,6 @@ START_PATIENCES: Final = 3
 """The first programs may take so many times `patience` to get ready. All start at once, and a JVM is slow."""
 RETRY_S: Final = 0.5
 """The wait before a program that has ended by itself is started again, or one that could not connect is asked again."""
-EXIT_S: Final = 2.0
-"""How long a program may take from the end of its stdout to its exit."""
 FOR_EVER_S: Final = 86_400.0
 """The time to live that a lock is asked for if it is not meant to expire."""
 
@@ -175,7 +173,7 @@ class _Running(Process):
         """Take the end of its stdout."""
         if not self.has_ended:
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._process.wait(), EXIT_S)
+                await asyncio.wait_for(self._process.wait(), self._launcher.promises.patience)
         if self.has_ended:
             return
         if (code := self._process.returncode) is None:
@@ -224,8 +222,9 @@ class _Elector(_Running):
 
     async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> int:
         """Return for which time the worker leads now, from 1; 0 if it does not lead."""
+        assert self._process.stdout is not None
         await self._awake.wait()
-        return self._terms if self._leads and not self.has_ended else 0
+        return self._terms if self._leads and not (self.has_ended or self._process.stdout.at_eof()) else 0
 
     def _take(self, line: bytes) -> None:
         if line not in (LEADING, STOPPED):

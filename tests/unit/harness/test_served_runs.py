@@ -26,8 +26,9 @@ from kingslayer.harness.batch.shrink.result import Sized
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import server_nodes
+from kingslayer.harness.subjects.shared.faults import chosen, planned
 from kingslayer.harness.subjects.shared.kind import python_arguments
-from kingslayer.harness.subjects.shared.served import serving
+from kingslayer.harness.subjects.shared.served import server_faults, serving
 from kingslayer.harness.subjects.shared.server import Address
 from kingslayer.harness.subjects.shared.variation import VARIATION
 from kingslayer.options.config import RunConfig
@@ -259,6 +260,18 @@ def test_a_step_of_the_server_that_fails_gets_one_line(keys, said, monkeypatch):
     monkeypatch.setattr(server_nodes, "SETUP_S", 0.1)
     with pytest.raises((UsageError, ClusterError, ContractError), match=rf"^[^\n]*{said}[^\n]*$"):
         Workers(Lock, server=Server(command=COMMAND, **keys)).check_lock()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_faults_of_a_cluster_hit_its_leader_and_then_all_nodes(seed):
+    """Even a short run goes on until a library has met a failover and an outage, and neither is a quick restart."""
+    server = Server(system="etcd")
+    config = RunConfig(system="Lock", nemesis=chosen(["server"], server_faults(server)), time_limit_s=10, seed=seed)
+    steps = planned(config, ["w1", "w2"], 2, may_go_on=True, server=server)[1].steps
+    for kind in ("pause-server", "kill-server"):
+        assert [step.params["nodes"] for step in steps if step.kind == kind] == [["leader"], ["n1", "n2", "n3"]]
+    assert [step.params["params"]["shape"] for step in steps if step.kind == "partition-server"] == ["isolate-leader"]
+    assert min(step.stop_s - step.start_s for step in steps) > 1
 
 
 def test_a_command_is_not_started_beside_another_server():

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -39,7 +41,11 @@ def own_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("mine").mkdir()
     yield
-    assert [link for link in Path("/proc").glob("[0-9]*/cwd") if target(link) == str(tmp_path / "mine")] == []
+    assert programs(tmp_path) == []
+
+
+def programs(tmp_path):
+    return [link for link in Path("/proc").glob("[0-9]*/cwd") if target(link) == str(tmp_path / "mine")]
 
 
 def target(link):
@@ -123,6 +129,18 @@ def test_a_paused_elector_does_not_count_as_a_leader():
     own = [each for each in history.operations(["lead"]) if [each.invocation.node] == fault.params["nodes"]]
     assert any(each.answer for each in own)
     assert not [each for each in own if fault.active_ns < each.begin_ns and each.end_ns < fault.heal_ns]
+
+
+def test_no_program_outlives_a_kill_of_the_harness(tmp_path):
+    """After `kill -9`, the programs and their children are gone."""
+    file = describe("leader", f"touch $KINGSLAYER_WORKER.runs; {ELECTOR}", time_limit=1000)
+    with subprocess.Popen([Path(sys.executable).with_name("kingslayer"), "run", file]) as harness:
+        while harness.poll() is None and len([*Path("mine").glob("*.runs")]) < 2:
+            time.sleep(0.02)
+        harness.kill()
+    assert harness.returncode == -signal.SIGKILL
+    while programs(tmp_path):
+        time.sleep(0.02)
 
 
 def test_a_queue_that_runs_each_job_twice_is_found():
