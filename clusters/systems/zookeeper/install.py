@@ -66,8 +66,10 @@ def install(version: str) -> Installed:
     files = ensure(Server("zookeeper", version, sources(version)))
     if jar := _server_jar(files, "apache-zookeeper-*/lib"):
         return _with_java(files, _class_path(jar))
-    jars = [find(files, f"usr/share/java/{name}.jar") for name in ("zookeeper", "zookeeper-jute")]
-    return _with_java(files, [*jars, *(find(ensure(_JAVA), f"usr/share/java/{name}.jar") for name in _LIBRARIES)])
+    server, jute = (find(files, f"usr/share/java/{name}.jar") for name in ("zookeeper", "zookeeper-jute"))
+    others = (find(ensure(_JAVA), f"usr/share/java/{name}.jar") for name in _LIBRARIES)
+    # The server's manifest names jars in the host's /usr/share/java, and Java would prefer them to all that follow it.
+    return _with_java(files, [jute, *others, server])
 
 
 class Jars(Program):
