@@ -78,6 +78,7 @@ class FunctionClient:
         self._stays = False
         self._alive_ns = self._asked_ns = self._carried_bytes = self._releases = 0
         self._called: set[str] = set()
+        self._last_term = ("", 0)
 
     async def open(self) -> None:
         """Make the object of a new worker, unless the last one stays in use."""
@@ -199,7 +200,9 @@ class FunctionClient:
             await self._replace()
         if term <= 0:
             raise Definite("not the leader", None)
-        self._took_over(None)
+        if self._last_term != (self._name, term):  # an old leader that has not been told yet has had no news
+            self._took_over(None)
+        self._last_term = (self._name, term)
         return term
 
     async def _call(self, method: str, *args: str, is_retry: bool = False) -> Any:
