@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
-from kingslayer.clusters.backends import engine
+from kingslayer.clusters.backends import engine, engine_runs
 from kingslayer.clusters.backends.choice import find_backend
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.distributions import install_command
@@ -60,7 +60,9 @@ def examine() -> Iterator[Ability]:
 
 def _without_linux() -> Iterator[Ability]:
     yield _either("Maelstrom, team", IS_POSIX and "in local processes", "they need Linux or macOS", GET_LINUX)
-    yield Ability("real clusters", "they need Linux", GET_LINUX)
+    in_engine = IS_POSIX and _in_engine()
+    lacking = "they need Linux or a Docker engine" if IS_POSIX else "they need Linux"
+    yield _either("real clusters", in_engine, lacking, "start Docker Desktop" if IS_POSIX else GET_LINUX)
     yield Ability("workers in processes", "they need Linux, and so do job queues; workers in threads work", GET_LINUX)
 
 
@@ -68,6 +70,10 @@ def _on_linux() -> Iterator[Ability]:
     has_disks = False
     for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
+        if lacking and backend.name == "docker" and (in_engine := _in_engine()):
+            has_disks |= not engine.is_rootless()
+            yield Ability("backend docker", in_engine)
+            continue
         has_disks |= not lacking and "disk" not in backend.lacks
         yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
     yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
@@ -81,6 +87,15 @@ def _on_linux() -> Iterator[Ability]:
     cpu = platform.machine()
     unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
     yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
+
+
+def _in_engine() -> str:
+    """Return how real clusters run if the harness must go into the Docker engine; else ""."""
+    if not engine_runs.is_apart():
+        return ""
+    from kingslayer.harness.places.engine.sandbox import EngineSandbox
+
+    return EngineSandbox().describe()
 
 
 def _sources() -> Iterator[Ability]:

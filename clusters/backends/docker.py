@@ -34,11 +34,17 @@ CAPABILITIES = {
     "disk": "SYS_ADMIN",
 }
 """What the agent needs for a part of a node, beyond the usual capabilities of a container. The server gets none."""
+PURPOSES = {
+    "NET_ADMIN": "faults of the network",
+    "SYS_PTRACE": "clock skew and failpoints",
+    "SYS_ADMIN": "mounts, without AppArmor or SELinux",
+}
 DISK_OPTIONS = [
     "--device-cgroup-rule=c 10:237 rw",  # loop devices
     "--device-cgroup-rule=b 7:* rw",
 ]
-MOUNT_OPTIONS = ["--security-opt=apparmor=unconfined"]  # Docker's own profile for AppArmor forbids every mount
+MOUNT_OPTIONS = ["--security-opt=apparmor=unconfined", "--security-opt=label=disable"]
+"""Docker's own profiles for AppArmor and SELinux forbid every mount."""
 SUBNET_TRIES = 20
 Result = TypeVar("Result")
 
@@ -65,9 +71,9 @@ class DockerBackend(RemoteBackend):
         found = engine.look()
         if not isinstance(found, str):
             return found
-        if not subnets.free(subnets.routed()):
-            return Unavailable(subnets.NONE_FREE, subnets.NONE_FREE_HINT)
-        return engine.why_unreachable()
+        if unreachable := engine_runs.why_apart():
+            return unreachable
+        return None if subnets.free(subnets.routed()) else Unavailable(subnets.NONE_FREE, subnets.NONE_FREE_HINT)
 
     def enter(self) -> None:
         """Build the image of the nodes where it is missing."""
@@ -96,9 +102,7 @@ class DockerBackend(RemoteBackend):
 
     async def _run_container(self, name: str, ip: str, options: Sequence[str]) -> AgentConnection:
         """Create a container whose main process is the agent. The engine removes it when that ends."""
-        argv = ["docker", "run", "--interactive", "--rm", "--init", "--pull=never", "--log-driver=none"]
-        argv += [f"--label={engine_runs.LABEL}={self.run_id}", f"--name={self._network}-{name}", f"--hostname={name}"]
-        argv += [f"--network={self._network}", f"--ip={ip}"]
+        argv = ["docker", "run", *container_options(self.run_id, name), f"--network={self._network}", f"--ip={ip}"]
         try:
             return await AgentConnection.open([*argv, *options, images.node_tag()], name)
         except AgentGone as error:
@@ -145,18 +149,38 @@ class DockerBackend(RemoteBackend):
             self._run = None
 
 
+def container_options(run_id: str, name: str) -> list[str]:
+    """Return the options of `docker run` for a container of a run, which is removed when its main process ends."""
+    options = ["--interactive", "--rm", "--init", "--pull=never", "--log-driver=none", f"--hostname={name}"]
+    return [*options, f"--label={engine_runs.LABEL}={run_id}", f"--name=kingslayer-{run_id}-{name}"]
+
+
 def node_options(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
     """Return the options of `docker run` for a node that can read these paths and has these parts."""
-    capabilities = {CAPABILITIES[part] for part in parts if part in CAPABILITIES}
-    if any(map(is_image, paths)):
-        capabilities.add("SYS_ADMIN")  # the agent mounts the image for the server
+    return [f"--volume={FOLDER}", *(f"--volume={path}:{path}:ro" for path in paths), *rights(paths, parts)]
+
+
+def rights(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
+    """Return the options of `docker run` that give such a node more than a container's usual rights."""
+    capabilities = _capabilities(paths, parts)
     return [
-        f"--volume={FOLDER}",
-        *(f"--volume={path}:{path}:ro" for path in paths),
-        *(f"--cap-add={capability}" for capability in sorted(capabilities)),
+        *(f"--cap-add={capability}" for capability in capabilities),
         *(DISK_OPTIONS if "disk" in parts else []),
         *(MOUNT_OPTIONS if "SYS_ADMIN" in capabilities else []),
     ]
+
+
+def rights_in_words(paths: Sequence[Path], parts: Collection[str]) -> str:
+    """Return what `rights` gives, for people; empty if that is nothing."""
+    words = [f"{name} for {PURPOSES[name]}" for name in _capabilities(paths, parts)]
+    return "; ".join([*words, *["loop devices"] * ("disk" in parts)])
+
+
+def _capabilities(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
+    capabilities = {CAPABILITIES[part] for part in parts if part in CAPABILITIES}
+    if any(map(is_image, paths)):
+        capabilities.add("SYS_ADMIN")  # the agent mounts the image for the server
+    return sorted(capabilities)
 
 
 forwarding.restore(__name__)

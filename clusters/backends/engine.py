@@ -9,17 +9,22 @@ import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Unavailable
 from kingslayer.clusters.distributions import install_command
+from kingslayer.text.extras import install_extra
 
 if TYPE_CHECKING:
     from docker import DockerClient
 
 ANSWER_LIMIT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 60.0
+REMEDY: Final = "use --backend netns, or an engine that runs as root on this machine (docker context use default)"
+_NO_ENGINE: Final = (
+    "cannot connect", "is the docker daemon running", "connection aborted", "failed to connect to the docker api",
+)  # fmt: skip
 _ROOTLESS: Final = re.compile(r'name=rootless|"rootless": ?true')  # as Docker and as Podman say it
 
 
@@ -36,6 +41,29 @@ def look() -> Unavailable | str:
         return done.stdout.strip()
     error = explain(done.stderr)
     return Unavailable(error.message, error.hint)
+
+
+def command(*words: str, stdin: IO[bytes] | None = None) -> str:
+    """Run the command `docker`, and return its output. Ctrl-C does not reach it, since the engine would go on anyway.
+
+    Raises:
+        ClusterError: it failed; the hint says what to do.
+    """
+    argv, given = ["docker", *words], stdin or subprocess.DEVNULL
+    done = subprocess.run(argv, stdin=given, capture_output=True, errors="replace", start_new_session=True)  # noqa: S603
+    if done.returncode:
+        raise explain(done.stderr)
+    return done.stdout.strip()
+
+
+def fact(name: str) -> str:
+    """Return a string that `docker info` gives, such as ServerVersion; "" if there is none."""
+    return _field(_info(), name)
+
+
+def _field(info: str, name: str) -> str:
+    found = re.search(f'"{name}": ?"([^"]*)"', info)
+    return found[1] if found else ""
 
 
 def is_rootless() -> bool:
@@ -56,18 +84,23 @@ def judge_engine(info: str, host: str, kernel: str) -> Unavailable | None:
         host: the value of DOCKER_HOST.
         kernel: the release of this machine's kernel.
     """
-    remedy = "use --backend netns, or an engine that runs as root on this machine (docker context use default)"
-    theirs = re.search(r'"KernelVersion": ?"([^"]+)"', info)
     if _ROOTLESS.search(info):
         kind = "is rootless"
-    elif re.search(r'"OperatingSystem": ?"Docker Desktop', info):
+    elif _field(info, "OperatingSystem").startswith("Docker Desktop"):
         kind = "is Docker Desktop"
-    elif host.startswith("ssh://") or (theirs and theirs[1] != kernel):
+    elif host.startswith("ssh://") or _field(info, "KernelVersion") not in ("", kernel):
         kind = "runs on another machine, or in a virtual one"
+    elif _field(info, "DockerRootDir").startswith("/var/snap/") or "name=selinux" in info:
+        return Unavailable("the Docker engine is confined, so its containers cannot read the cache", REMEDY)
     else:
         return None
+    return unreachable(kind)
+
+
+def unreachable(kind: str) -> Unavailable:
+    """Return the reason for an engine of some kind, such as "is rootless"."""
     return Unavailable(
-        f"the Docker engine {kind}, so this machine cannot reach the addresses of its containers", remedy
+        f"the Docker engine {kind}, so this machine cannot reach the addresses of its containers", REMEDY
     )
 
 
@@ -92,7 +125,7 @@ def connect() -> Iterator[DockerClient]:
     from docker.errors import DockerException
 
     try:
-        with closing(docker.from_env(timeout=CALL_TIMEOUT_S)) as client:
+        with closing(docker.from_env(timeout=CALL_TIMEOUT_S, use_ssh_client=True)) as client:
             yield client
     except (DockerException, OSError) as error:  # an OSError: the connection was cut, or the engine is too slow
         raise explain(getattr(error, "explanation", None) or str(error)) from error
@@ -104,8 +137,10 @@ def explain(said: str) -> ClusterError:
     if "permission denied while trying to connect" in lower or "permissionerror" in lower:
         hint = "sudo usermod -aG docker $USER, then log in again"
         return ClusterError("this user may not use the Docker engine", hint)
-    if any(words in lower for words in ("cannot connect", "is the docker daemon running", "connection aborted")):
+    if any(words in lower for words in _NO_ENGINE):
         return ClusterError("no Docker engine answers", "start it (systemctl start docker), or set DOCKER_HOST")
+    if "install paramiko" in lower:
+        return ClusterError("a Docker engine at ssh:// needs the package paramiko", install_extra("ssh"))
     hint = "see the engine's log (journalctl -u docker), or use --backend netns"
     if "no space left" in lower:
         hint = "free space where the engine keeps its data (docker system df), then run again"

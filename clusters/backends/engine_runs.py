@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import functools
+import os
+import secrets
+import socket
 import time
 from datetime import datetime
 from ipaddress import IPv4Network
 from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
+from kingslayer.api.protocols import Unavailable
+from kingslayer.clusters.backends import engine
 from kingslayer.clusters.backends.engine import connect
+from kingslayer.platforms import IS_LINUX
 
 LABEL: Final = "kingslayer.run"
 IDLE: Final = ("created", "exited", "dead", "removing")
@@ -34,8 +41,8 @@ class Resource(NamedTuple):
     running: bool
 
 
-def create_network(run_id: str, name: str, subnet: IPv4Network, gateway: str) -> None:
-    """Create the network of a run.
+def create_network(run_id: str, name: str, subnet: IPv4Network | None = None, gateway: str = "") -> str:
+    """Create the network of a run, and return its id. Without a subnet, the engine chooses one.
 
     Raises:
         ClusterError: the engine refuses it, for example since another network overlaps.
@@ -43,8 +50,43 @@ def create_network(run_id: str, name: str, subnet: IPv4Network, gateway: str) ->
     with connect() as client:
         from docker.types import IPAMConfig, IPAMPool
 
-        pool = IPAMPool(subnet=str(subnet), gateway=gateway)
-        client.networks.create(name, ipam=IPAMConfig(pool_configs=[pool]), labels={LABEL: run_id})
+        ipam = subnet and IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=gateway)])
+        return str(client.api.create_network(name, ipam=ipam, labels={LABEL: run_id})["Id"])
+
+
+def is_apart() -> bool:
+    """Return whether an engine answers whose containers share no network or no folders with this process."""
+    return isinstance(engine.look(), str) and why_apart() is not None
+
+
+def why_apart() -> Unavailable | None:
+    """Return why this process cannot use the engine's containers as nodes by itself; None if it can."""
+    if reason := engine.why_unreachable():
+        return reason
+    if not IS_LINUX:
+        return engine.unreachable("runs in a virtual machine")
+    is_usual = not os.environ.get("DOCKER_HOST") and engine.fact("Context") in ("", "default")
+    if (is_usual and _has_link("docker0")) or not engine.fact("DockerRootDir"):  # Podman has other names
+        return None
+    return None if _shows_its_bridges(engine.fact("ID")) else engine.unreachable("has a network namespace of its own")
+
+
+@functools.cache
+def _shows_its_bridges(engine_id: str) -> bool:
+    """Return whether the bridge of a new network appears here. Nothing that an engine says of itself tells that."""
+    run_id = secrets.token_hex(4)
+    try:
+        network = create_network(run_id, f"kingslayer-{run_id}")
+    except ClusterError:  # the run will say why
+        return True
+    try:
+        return _has_link(f"br-{network[:12]}")
+    finally:
+        remove(run_id)
+
+
+def _has_link(name: str) -> bool:
+    return any(name == each for _, each in socket.if_nameindex())
 
 
 def resources() -> list[Resource]:
@@ -64,7 +106,7 @@ def resources() -> list[Resource]:
 
 
 def remove(run_id: str) -> None:
-    """Remove the containers and the network of a run, whether they are in use or not.
+    """Remove the containers, the volume and the network of a run, whether they are in use or not.
 
     Another process may be removing them, too. Then the engine refuses, and the next try finds less to remove.
 
@@ -78,7 +120,9 @@ def remove(run_id: str) -> None:
             with connect() as client:
                 for container in client.api.containers(all=True, filters=mine):
                     client.api.remove_container(container["Id"], force=True, v=True)
-                for network in client.api.networks(filters=mine):
+                for volume in client.api.volumes(filters=mine)["Volumes"] or ():
+                    client.api.remove_volume(volume["Name"])
+                for network in client.api.networks(filters=mine):  # last: it shows that something is left
                     client.api.remove_network(network["Id"])
         except ClusterError:
             if time.monotonic() > deadline:

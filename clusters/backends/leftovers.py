@@ -100,6 +100,14 @@ def sweep(*, docker: bool) -> None:
         shutil.rmtree(folder_of(run_id), ignore_errors=True)
 
 
+def remove_killed(run_id: str) -> None:
+    """Remove everything of a run whose process has just died. The engine may still be creating a container for it."""
+    for wait_s in (0.0, ENDING_S):
+        time.sleep(wait_s)
+        engine_runs.remove(run_id)
+    shutil.rmtree(folder_of(run_id), ignore_errors=True)
+
+
 def sweep_files() -> None:
     """Remove the folders of ended runs whose nodes had files there.
 

@@ -7,17 +7,25 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from kingslayer.clusters.packages.sources import SourceError
+
 BASE: Final = (Path(__file__).with_name("image") / "Dockerfile").read_text().partition("FROM ")[2].split()[0]
 PULL_SILENCE_S: Final = 10.0  # where packets to the registry are dropped, the engine itself waits much longer
 PULL_LIMIT_S: Final = 120.0
 
 
-def base_image() -> str | None:
-    """Return the name of Debian's image, after pulling it if it is missing; None without Docker or a registry."""
+def base_image() -> str:
+    """Return the name of Debian's image, after pulling it if it is missing.
+
+    Raises:
+        SourceError: there is no Docker, or the pull failed. Where no registry answers, that takes seconds.
+    """
     try:
-        return BASE if exists(BASE) or _pull() else None
+        if not exists(BASE) and (reason := _pull()):
+            raise SourceError(f"Docker cannot get Debian's image: {reason}")
     except FileNotFoundError:
-        return None
+        raise SourceError("Debian's image needs Docker, which is not installed") from None
+    return BASE
 
 
 def exists(name: str) -> bool:
@@ -25,18 +33,17 @@ def exists(name: str) -> bool:
     return subprocess.run(["docker", "image", "inspect", name], capture_output=True).returncode == 0  # noqa: S603, S607
 
 
-def _pull() -> bool:
-    """Pull Debian's image. Return False if no registry has it, within seconds where none answers."""
+def _pull() -> str:
+    """Pull Debian's image. Return why that failed, such as a registry's rate limit; "" if it worked."""
     argv = ["docker", "pull", BASE]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:  # noqa: S603
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, errors="replace") as process:  # noqa: S603
         try:
             assert process.stdout is not None
-            answered, _, _ = select.select([process.stdout], [], [], PULL_SILENCE_S)
-            if answered:
-                process.communicate(timeout=PULL_LIMIT_S)
-                return process.returncode == 0
+            if not select.select([process.stdout], [], [], PULL_SILENCE_S)[0]:
+                return f"no registry answers within {PULL_SILENCE_S:g} s"
+            _, errors = process.communicate(timeout=PULL_LIMIT_S)
         except subprocess.TimeoutExpired:
-            return False
+            return f"the pull did not end within {PULL_LIMIT_S:g} s"
         finally:
             process.kill()
-    return False
+    return (" ".join(errors.split()) or "docker pull failed") if process.returncode else ""

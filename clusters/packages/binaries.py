@@ -19,9 +19,12 @@ from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.installed import Installed
+from kingslayer.platforms import IS_LINUX
 
 LDD_LIMIT_S: Final = 30
 _LIBRARY: Final = re.compile(r"^\s*(?:(?P<name>\S+) => )?(?P<path>/.*) \(0x\w+\)$", re.MULTILINE)
+_MACH_O: Final = (b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
+"""How a program for macOS begins: one for one CPU, and a universal one."""
 _MISSING: Final = re.compile(r"(\S+) => not found")
 
 
@@ -51,6 +54,9 @@ def copy_binary(path: Path) -> Installed:
             raise UsageError(f"{path} is not executable", "make it so with chmod +x")
         script = path.resolve()
         return Installed((script,), (str(script),))
+    if head in _MACH_O:
+        hint = "build it for Linux, as with GOOS=linux, or put it into an image and give --image"
+        raise UsageError(f"{path} was built for macOS, and the nodes run Linux", hint)
     if not head.startswith(b"\x7fELF"):
         raise UsageError(f"{path} is not a Linux executable", "give the server's executable file, not an archive")
     libraries = _libraries(path)
@@ -81,6 +87,8 @@ def _head(path: Path) -> bytes:
 
 def _libraries(path: Path) -> dict[str, Path]:
     """Return the shared libraries of a program, its loader included, by the names under which it asks for them."""
+    if not IS_LINUX:  # the nodes must have them
+        return {}
     argv, env = ["ldd", str(path.resolve())], os.environ | {"LC_ALL": "C"}
     try:
         done = subprocess.run(argv, capture_output=True, errors="replace", timeout=LDD_LIMIT_S, env=env)  # noqa: S603

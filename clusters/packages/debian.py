@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
+import subprocess
+import tarfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
-from kingslayer.clusters.backends import engine
+from kingslayer.clusters.packages.archives import copy_into
 from kingslayer.clusters.packages.base_image import base_image
-from kingslayer.clusters.packages.sources import CONNECT_TIMEOUT_S, SourceError, mirrored, run
+from kingslayer.clusters.packages.sources import CONNECT_TIMEOUT_S, PROXIES, SourceError, mirrored, run
 
 _SUITES: Final = frozenset(
     ("oldstable", "stable", "testing", "unstable", "sid", "buster", "bullseye", "bookworm", "trixie", "forky", "duke")
@@ -24,7 +28,7 @@ _SUITES: Final = frozenset(
 ENDED_SUITES: Final = "http://archive.debian.org/debian"
 """Where Debian keeps a suite, with its signature, after the mirrors have dropped it."""
 KEYRING: Final = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
-_PROXIES: Final = ("http_proxy", "https_proxy", "no_proxy")
+ARCHIVES: Final = "cache/archives"
 
 
 class Mirror(NamedTuple):
@@ -61,12 +65,57 @@ def _mirrors(name: str, text: str) -> Iterator[Mirror]:
             yield from (Mirror(uri, key) for uri in entry.get("uris", "").split())
 
 
-def _in_image(image: str, folder: Path) -> list[str]:
-    """Return a command line that runs the words after it in Debian's image: as this user, and in this folder."""
-    argv = ["docker", "run", "--rm", "--pull=never", "--network=host", f"--volume={folder}:{folder}:z"]
-    if not engine.is_rootless():  # there, the container's root is this user
-        argv.append(f"--user={os.getuid()}:{os.getgid()}")
-    return [*argv, f"--workdir={folder}", *(f"--env={name}" for name in (*_PROXIES, "APT_CONFIG", "LC_ALL")), image]
+class _Apt:
+    """This host's apt, which works in a folder."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.prefix: Sequence[str] = ()
+
+    def send(self) -> None:
+        """Let apt see what is in the folder."""
+
+    def receive(self) -> None:
+        """Put the packages that apt has downloaded into the folder."""
+
+
+class _AptInImage(_Apt):
+    """The apt of a running container. The engine may share no folder with this host, so files are copied."""
+
+    def __init__(self, folder: Path, container: str) -> None:
+        super().__init__(folder)
+        self._container = container
+        variables = (f"--env={name}" for name in (*PROXIES, "APT_CONFIG", "LC_ALL"))
+        self.prefix = ["docker", "exec", f"--workdir={folder}", *variables, container]
+
+    def send(self) -> None:
+        copy_into(self._container, "/", [str(self.folder)])
+
+    def receive(self) -> None:
+        argv = ["docker", "cp", f"{self._container}:{self.folder}", "-"]
+        with (
+            subprocess.Popen(argv, stdout=subprocess.PIPE) as copy,  # noqa: S603
+            tarfile.open(fileobj=copy.stdout, mode="r|") as archive,
+        ):
+            for member in archive:
+                name = PurePosixPath(member.name)
+                if name.suffix == ".deb" and (content := archive.extractfile(member)):
+                    place = self.folder / ARCHIVES if name.parent.match(ARCHIVES) else self.folder
+                    (place / name.name).write_bytes(content.read())
+
+
+@contextmanager
+def _in_image(image: str, folder: Path) -> Iterator[_Apt]:
+    """Start a container of Debian's image. It ends with its input, so also after a `kill -9` of this process."""
+    name, pipe = f"kingslayer-apt-{secrets.token_hex(4)}", subprocess.PIPE
+    argv = ["docker", "run", "--interactive", "--rm", "--pull=never", "--network=host", f"--name={name}", image]
+    with subprocess.Popen([*argv, "sh", "-c", "echo; read _"], stdin=pipe, stdout=pipe, stderr=pipe) as container:  # noqa: S603
+        assert container.stdout is not None
+        if not container.stdout.readline():
+            raise SourceError(f"Debian's image does not start: {container.communicate()[1].decode(errors='replace')}")
+        apt = _AptInImage(folder, name)
+        apt.send()
+        yield apt
 
 
 def _one_line_entries(lines: Iterable[str]) -> Iterator[Mapping[str, str]]:
@@ -134,36 +183,43 @@ class Packages(NamedTuple):
             SourceError: they cannot be downloaded.
         """
         self._apt(folder, "install", "--download-only", "--yes", "--no-install-recommends")
-        return sorted((folder / "cache" / "archives").glob("*.deb"))
+        return sorted((folder / ARCHIVES).glob("*.deb"))
 
     def _apt(self, folder: Path, *command: str) -> None:
         """Run a command of apt-get on the packages, with fresh lists in the folder."""
-        prefix, mirror = self._find_apt(folder)
-        try:
-            env = self._update(folder, mirror, prefix)
-        except SourceError as error:
-            if "does not have a Release file" not in str(error) or not (uri := mirrored(ENDED_SUITES)):
-                raise
-            env = self._update(folder, mirror._replace(uri=uri), prefix)
-        wanted = [f"{name}/{self.suite}" for name in self.names]
-        run(self, [*prefix, "apt-get", "--quiet", *command, *wanted], cwd=folder, env=env)
+        with self._find_apt(folder) as (apt, mirror):
+            try:
+                env = self._update(apt, mirror)
+            except SourceError as error:
+                if "does not have a Release file" not in str(error) or not (uri := mirrored(ENDED_SUITES)):
+                    raise
+                env = self._update(apt, mirror._replace(uri=uri))
+            wanted = [f"{name}/{self.suite}" for name in self.names]
+            run(self, [*apt.prefix, "apt-get", "--quiet", *command, *wanted], cwd=folder, env=env)
+            apt.receive()
 
-    def _update(self, folder: Path, mirror: Mirror, prefix: Sequence[str]) -> dict[str, str]:
+    def _update(self, apt: _Apt, mirror: Mirror) -> dict[str, str]:
         """Fetch the lists of a mirror, and return the environment in which apt uses them."""
-        env = os.environ | {"APT_CONFIG": str(self._configure(folder, mirror, prefix)), "LC_ALL": "C"}
-        run(self, [*prefix, "apt-get", "--quiet", "update", "--error-on=any"], cwd=folder, env=env)
+        env = os.environ | {"APT_CONFIG": str(self._configure(apt.folder, mirror, apt.prefix)), "LC_ALL": "C"}
+        apt.send()
+        run(self, [*apt.prefix, "apt-get", "--quiet", "update", "--error-on=any"], cwd=apt.folder, env=env)
         return env
 
-    def _find_apt(self, folder: Path) -> tuple[list[str], Mirror]:
-        """Return the words that must stand before the commands of apt, and the mirror of that apt."""
+    @contextmanager
+    def _find_apt(self, folder: Path) -> Iterator[tuple[_Apt, Mirror]]:
+        """Give this host's apt or else that of Debian's image, and its mirror."""
         if mirror := find_mirror(self.etc):
-            return [], mirror
-        if image := base_image():
-            prefix = _in_image(image, folder)
-            text = run(self, [*prefix, "cat", "/etc/apt/sources.list.d/debian.sources"], cwd=folder)
-            for mirror in _mirrors("debian.sources", text):
-                return prefix, mirror
-        raise SourceError(f"{self}: {self.etc} has no mirror of Debian, and Docker cannot get Debian's image")
+            yield _Apt(folder), mirror
+            return
+        try:
+            image = base_image()
+        except SourceError as error:
+            raise SourceError(f"{self}: {self.etc} has no mirror of Debian, and {error}") from None
+        with _in_image(image, folder) as apt:
+            text = run(self, [*apt.prefix, "cat", "/etc/apt/sources.list.d/debian.sources"], cwd=folder)
+            if (mirror := next(_mirrors("debian.sources", text), None)) is None:
+                raise SourceError(f"{self}: the image {image} has no mirror of Debian")
+            yield apt, mirror
 
     def _file(self, folder: Path, name: str) -> Path:
         found = list(folder.glob(f"{name}_*.deb"))

@@ -134,7 +134,7 @@ def _fetch(server: Server, files: Path) -> None:
                 for archive in archives:
                     unpack(archive, partial / "files")
                 # on the nodes, servers run as another user
-                run(source, ["chmod", "--recursive", "a+rX", str(partial / "files")], cwd=partial)
+                run(source, ["chmod", "-R", "a+rX", str(partial / "files")], cwd=partial)
                 os.replace(partial / "files", files)
                 return
         except SourceError as error:

@@ -11,6 +11,7 @@ import platform
 import secrets
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -125,7 +126,8 @@ def _export(created: str, folder: Path) -> None:
 
     The data passes through this process. Otherwise tar would go on writing after a `kill -9` of it.
     """
-    argv = ["tar", "-x", "--no-same-owner", "--anchored", "--exclude=dev/*", "-C", str(folder)]
+    no_devices = ["--anchored", "--exclude=dev/*"] if sys.platform == "linux" else ["--exclude=^dev/*"]  # BSD's tar
+    argv = ["tar", "-x", "--no-same-owner", *no_devices, "-C", str(folder)]
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
             suppress(BrokenPipeError),  # tar has ended, and says why

@@ -8,6 +8,11 @@ installed, which takes seconds and needs no root.
 from __future__ import annotations
 
 import hashlib
+import os
+import tarfile
+import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +21,7 @@ from kingslayer.clusters.cache import cache_folder, locked
 from kingslayer.clusters.packages.base_image import base_image, exists
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import partial_folder, progress
-from kingslayer.clusters.packages.sources import SourceError, run
+from kingslayer.clusters.packages.sources import PROXIES, SourceError, run
 
 FOLDER = Path(__file__).with_name("image")
 PACKAGES: Final = Packages(
@@ -39,31 +44,44 @@ def node_tag() -> str:
 
 
 def ensure() -> None:
-    """Build the image where the engine does not have it. One process builds, others wait for it.
+    """Build the image of the nodes where the engine does not have it.
 
     Raises:
         ClusterError: neither a registry nor a Debian mirror answers, or the build failed.
     """
     tag = node_tag()
+    build_once(tag, "the image of the nodes", partial(_build, tag), HINT.format(tag))
+
+
+def build_once(tag: str, what: str, build: Callable[[Path], None], hint: str) -> None:
+    """Call `build` with an empty folder, unless the engine has an image. One process builds, others wait for it.
+
+    Raises:
+        ClusterError: `build` raised a SourceError. The message speaks of `what`.
+    """
     if exists(tag):
         return
-    folder = cache_folder() / "node-image"
+    folder = cache_folder() / f"{tag.partition(':')[0].removeprefix('kingslayer-')}-image"
     folder.mkdir(parents=True, exist_ok=True)
     with locked(folder / "lock"):
         if not exists(tag):
-            with progress("making the image of the nodes, once"), partial_folder(folder) as context:
+            with progress(f"making {what}, once"), partial_folder(folder) as context:
                 try:
-                    _build(tag, context)
+                    build(context)
                 except SourceError as error:
-                    raise ClusterError(f"the image of the nodes cannot be made: {error}", HINT.format(tag)) from error
+                    raise ClusterError(f"{what} cannot be made: {error}", hint) from error
 
 
 def _build(tag: str, context: Path) -> None:
     """Build the image from Debian's, or else from packages."""
-    if base_image():
-        _docker_build(tag, FOLDER / "Dockerfile", context)
-    else:
-        build_unpacked(tag, PACKAGES, context)
+    try:
+        base_image()
+        docker_build(tag, (FOLDER / "Dockerfile").read_text(), context)
+    except SourceError as first:
+        try:
+            build_unpacked(tag, PACKAGES, context)
+        except SourceError as second:
+            raise SourceError(f"{first}; and from packages: {second}") from second
 
 
 def build_unpacked(tag: str, packages: Packages, context: Path) -> None:
@@ -76,9 +94,44 @@ def build_unpacked(tag: str, packages: Packages, context: Path) -> None:
     (context / "packages").mkdir()
     for package in packages.fetch_all(context / "packages"):
         run(package.name, ["dpkg-deb", "--extract", str(package), str(context / "files")], cwd=context)
-    (context / ".dockerignore").write_text("packages\n")
-    _docker_build(tag, FOLDER / "unpacked.Dockerfile", context)
+    docker_build(tag, (FOLDER / "unpacked.Dockerfile").read_text(), context)
 
 
-def _docker_build(tag: str, dockerfile: Path, context: Path) -> None:
-    run(tag, ["docker", "build", "--quiet", "--tag", tag, "--file", str(dockerfile), str(context)], cwd=context)
+def docker_build(tag: str, dockerfile: str, context: Path) -> None:
+    """Build an image from the text of a Dockerfile, which may copy the folder `files` of the context.
+
+    The context goes to Docker's input, because Docker's snap cannot read the cache. The build gets the proxies of this
+    process, and then the engine's own network, where a proxy on localhost is.
+
+    Raises:
+        SourceError: the build failed.
+    """
+    (context / "Dockerfile").write_text(dockerfile)
+    proxies = [f"--build-arg={name}" for name in PROXIES if os.environ.get(name)]
+    argv = [
+        "docker",
+        "build",
+        "--quiet",
+        "--force-rm",
+        *proxies,
+        *["--network=host"] * bool(proxies),
+        "--tag",
+        tag,
+        "-",
+    ]
+    with tempfile.TemporaryFile() as packed:
+        with tarfile.open(
+            fileobj=packed, mode="w", format=tarfile.GNU_FORMAT
+        ) as archive:  # Docker mistakes PAX for text
+            for name in ("Dockerfile", "files"):
+                if (context / name).exists():
+                    archive.add(context / name, name, filter=_for_all)
+        packed.seek(0)
+        run(tag, argv, cwd=Path("/"), stdin=packed)
+
+
+def _for_all(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Let a file belong to root, and let all users read it, whatever the umask was."""
+    member.uid = member.gid = 0
+    member.mode |= 0o055 if member.mode & 0o100 else 0o044
+    return member

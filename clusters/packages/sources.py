@@ -18,8 +18,10 @@ from http import HTTPStatus
 from http.client import HTTPException
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import IO, Final, NamedTuple, Protocol
 from urllib.error import HTTPError
+
+from kingslayer.platforms import IS_LINUX
 
 CONNECT_TIMEOUT_S: Final = 10
 FETCH_TIMEOUT_S: Final = 300
@@ -29,6 +31,9 @@ SUMS: Final = Path(__file__).with_name("SHA256SUMS")
 MIRROR: Final = "KINGSLAYER_MIRROR"
 """The variable with a URL that stands for the makers' sites: https://HOST/PATH is asked for as URL/HOST/PATH. The
 value "none" leaves these sites out."""
+GLIBC: Final = (2, 36)
+"""The C library of Debian 12, and so of the image of the nodes."""
+PROXIES: Final = ("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 CONDA_CLIENTS: Final = ("micromamba", "mamba", "conda")
 
 
@@ -113,8 +118,14 @@ class Conda(NamedTuple):
         """Create an environment in the folder, and return its path."""
         if (client := conda_client()) is None:
             raise SourceError(f"{self}: none of {', '.join(CONDA_CLIENTS)} is installed")
+        env = None
+        if not IS_LINUX:  # the package is for the containers of a Docker engine
+            subdir = f"linux-{'64' if machine() == 'x86_64' else machine()}"
+            env = os.environ | {"CONDA_SUBDIR": subdir, "CONDA_OVERRIDE_GLIBC": ".".join(map(str, GLIBC))}
         create = [client, "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
-        run(self, [*create, "--prefix", str(folder / "environment"), f"{self.name}={self.version}"], cwd=folder)
+        run(
+            self, [*create, "--prefix", str(folder / "environment"), f"{self.name}={self.version}"], cwd=folder, env=env
+        )
         return [folder / "environment"]
 
 
@@ -129,9 +140,8 @@ class Wheel(NamedTuple):
 
     def fetch(self, folder: Path) -> Sequence[Path]:
         """See Source."""
-        pip = [*_pip(), "download", "--quiet", "--no-deps", "--only-binary=:all:", "--no-input"]
-        pip += ["--disable-pip-version-check", "--timeout", str(CONNECT_TIMEOUT_S), "--retries", "1"]
-        run(self, [*pip, "--dest", str(folder), f"{self.project}=={self.release}"], cwd=folder)
+        argv = [*pip("download"), "--no-deps", *([] if IS_LINUX else linux_wheels())]
+        run(self, [*argv, "--dest", str(folder), f"{self.project}=={self.release}"], cwd=folder)
         wheels = list(folder.glob("*.whl"))
         for wheel in wheels:
             if f"-{self.release}-" not in wheel.name:
@@ -165,6 +175,18 @@ def conda_client() -> str | None:
     return next(filter(None, map(shutil.which, filter(None, known))), None)
 
 
+def pip(command: str) -> list[str]:
+    """Return the beginning of a command of pip that takes only wheels, and soon gives up on a silent index."""
+    patience = ["--timeout", str(CONNECT_TIMEOUT_S), "--retries", "1"]
+    return [*_pip(), command, "--quiet", "--only-binary=:all:", "--no-input", "--disable-pip-version-check", *patience]
+
+
+def linux_wheels() -> list[str]:
+    """Return the options with which pip takes wheels for the image of the nodes, whatever system it runs on."""
+    tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(GLIBC[1], 4, -1))]
+    return [f"--platform={tag}_{machine()}" for tag in tags]
+
+
 def _pip() -> list[str]:
     """Return a command that runs pip. Environments of uv and pipx have none of their own."""
     if find_spec("pip"):
@@ -174,12 +196,19 @@ def _pip() -> list[str]:
     return ["uv", "tool", "run", "pip"] if shutil.which("uv") and not shutil.which("pip3") else ["pip3"]
 
 
+def machine() -> str:
+    """Return this machine's architecture as Linux names it. macOS says arm64 for aarch64."""
+    return {"arm64": "aarch64"}.get(platform.machine(), platform.machine())
+
+
 def go_machine() -> str:
     """Return this machine's architecture as Go and Docker name it, such as "amd64"."""
     return {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
 
 
-def run(source: object, argv: Sequence[str], *, cwd: Path, env: dict[str, str] | None = None) -> str:
+def run(
+    source: object, argv: Sequence[str], *, cwd: Path, env: dict[str, str] | None = None, stdin: IO[bytes] | None = None
+) -> str:
     """Run a command and return its output.
 
     Args:
@@ -187,6 +216,7 @@ def run(source: object, argv: Sequence[str], *, cwd: Path, env: dict[str, str] |
         argv: the command.
         cwd: the folder in which it runs.
         env: its environment; None: that of this process.
+        stdin: a file for its input.
 
     Raises:
         SourceError: the command is missing, failed, or needed more than FETCH_TIMEOUT_S.
@@ -194,7 +224,7 @@ def run(source: object, argv: Sequence[str], *, cwd: Path, env: dict[str, str] |
     try:
         done = subprocess.run(  # noqa: S603 - argv lists of this package only
             argv, cwd=cwd, env=env, capture_output=True, text=True, timeout=FETCH_TIMEOUT_S, check=False,
-            stdin=subprocess.DEVNULL,
+            stdin=stdin or subprocess.DEVNULL,
         )  # fmt: skip
     except FileNotFoundError as error:
         raise SourceError(f"{source}: {argv[0]} is not installed") from error

@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 
 import msgspec
 
-from kingslayer.api.errors import ClusterError, InternalError
+from kingslayer.api.errors import ClusterError, ContractError, InternalError, UsageError
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.harness.places import messages
 from kingslayer.harness.places.messages import Begun, Ended, Failure, Piece, Progressed, Recorded, Said
@@ -27,9 +27,11 @@ class SandboxedRun(Run):
 
     _program: Program = field(init=False)
     _its_folder: str = field(init=False, default="")
+    _hint: str = field(init=False, default="")
 
     async def execute_in(self, sandbox: Sandbox, job: Job) -> Result:
         """Do the run in a sandbox. It raises what `execute` does."""
+        self._hint = sandbox.hint
         async with self._started(sandbox, job) as self._program:
             passing = asyncio.create_task(self._pass_stop_on())
             try:
@@ -94,6 +96,8 @@ class SandboxedRun(Run):
                     raise self._local(message).error()
                 case Recorded() | Ended():
                     return message
+        if self.stop.is_set():
+            raise Interrupted("stopped before there was a verdict")
         what = f"the sandbox of the run has ended: {self._program.last_words() or 'it said nothing'}"
         raise ClusterError(what, "find out what ended it, such as a lack of memory, then run again")
 
@@ -108,6 +112,8 @@ class SandboxedRun(Run):
 
     def _local(self, failure: Failure) -> Failure:
         message, hint = map(self._local_text, (failure.message, failure.hint))
+        if self._hint and failure.kind in (UsageError.__name__, ContractError.__name__):
+            hint = f"{hint}. {self._hint}".removeprefix(". ")
         return msgspec.structs.replace(failure, message=message, hint=hint)
 
     def _local_text(self, text: str) -> str:

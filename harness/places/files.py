@@ -1,4 +1,4 @@
-"""The user's files that a run needs in a sandbox, and the archive in which files travel."""
+"""The user's files that a run needs in a sandbox."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ import logging
 import os
 import re
 import sys
-import tarfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
-from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.options.config import RunConfig
 
@@ -66,28 +64,3 @@ def _named_in(description: Path) -> Iterator[Path]:
         relative = word.removeprefix("{here}/")
         if not relative.startswith("/") and os.path.isfile(description.parent / relative):
             yield description.parent / relative
-
-
-def pack(names: Iterable[str], output: IO[bytes]) -> None:
-    """Write files and folders as a tar archive that is unpacked at /. The same content gives the same archive.
-
-    A link that is named is replaced by its target. Links inside a folder stay links.
-
-    Raises:
-        ClusterError: a file cannot be read.
-    """
-    paths = {*map(Path, names)}
-    with tarfile.open(fileobj=output, mode="w|", bufsize=1 << 20) as archive:
-        for path in sorted(each for each in paths if paths.isdisjoint(each.parents)):
-            try:
-                archive.add(path.resolve(), str(path.relative_to("/")), filter=_anonymous)
-            except (PermissionError, FileNotFoundError) as error:
-                raise ClusterError(f"{error.filename} cannot be read: {error.strerror}", "the run needs it") from error
-
-
-def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Let a file belong to root, and be readable by the servers' user. Devices and pipes are left out."""
-    member.uid = member.gid = member.mtime = 0
-    member.uname = member.gname = ""
-    member.mode = 0o755 if member.isdir() or member.mode & 0o100 else 0o644
-    return None if member.isdev() else member

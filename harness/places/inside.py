@@ -52,7 +52,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
 
     try:
         session = Session.open(job.config, Quiet(), backend=backend)
-        session.perform(session.prepare(job.config, Quiet()), sender, record)
+        session.perform(session.prepare(job.config, Quiet()), Quiet(), record)  # the caller tells of these steps
     except Exception as error:  # the caller raises it
         last: Message = Failure.of(error)
     else:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib import import_module
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -13,7 +15,7 @@ from kingslayer.api.protocols import Backend, System
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.options.config import RunConfig
 
-_PLACES: Final[tuple[str, ...]] = ()
+_PLACES: Final[tuple[str, ...]] = ("kingslayer.harness.places.engine.choice",)
 """Modules with a function `sandbox_for(config, system)`, which returns a Sandbox or None. The first one is taken."""
 
 
@@ -43,9 +45,11 @@ class Sandbox(ABC):
 
     Attributes:
         backend: stands for the backend inside while the run is planned. Only its `name` and `lacks` are used.
+        hint: says what the sandbox lacks. It is added to errors that the user's files cause there.
     """
 
     backend: Backend
+    hint = ""
 
     @abstractmethod
     def describe(self) -> str:
@@ -53,6 +57,9 @@ class Sandbox(ABC):
 
     def enter(self) -> None:  # noqa: B027 - it may need nothing
         """Fetch or build what all runs need, such as an image. It blocks, and logs its progress."""
+
+    def announce(self, paths: Sequence[Path], parts: Collection[str]) -> None:  # noqa: B027 - it may take no right
+        """Log the rights that a run takes for nodes with these files and parts, before it starts."""
 
     @abstractmethod
     def started(self, job: Job) -> AbstractAsyncContextManager[Program]:

@@ -173,7 +173,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     config: pytest.Config = request.config
     if (session := config.stash.get(_SESSION, None)) is None:
         return functools.partial(_without_cluster, request)
-    if session.has_machines:
+    if session.has_machines or "cluster" in request.fixturenames:
         request.getfixturevalue("cluster")
     return session.runner(request.node)
 

@@ -39,7 +39,7 @@ _COLOURS: Final = {"valid": "green", "invalid": "red"}
 
 
 class Downloads(logging.Handler):
-    """Prints what is fetched or built, which can take a minute the first time.
+    """Prints what is fetched or built, which can take a minute the first time, and the rights that a sandbox takes.
 
     It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
     """
@@ -52,9 +52,9 @@ class Downloads(logging.Handler):
     @functools.cache
     def show(cls) -> None:
         """Begin to print, once in a process."""
-        logger = logging.getLogger("kingslayer.clusters.packages")
-        logger.setLevel(logging.INFO)
-        logger.addHandler(cls())
+        logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
+        for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
+            logging.getLogger(name).addHandler(cls())
 
     def emit(self, record: logging.LogRecord) -> None:
         """Print a log record."""
@@ -93,6 +93,7 @@ class ClusterSession:
         parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
         self._cluster = StandingCluster(session, config, store, Log(), parts)
+        self._asked, self._parts = config, parts
 
     @property
     def has_machines(self) -> bool:
@@ -102,12 +103,23 @@ class ClusterSession:
     def bring_up(self) -> StandingCluster:
         """Start the machines. If that fails, no test can run, so the session ends."""
         if not self.has_machines:
-            pytest.skip(f"the fixture cluster cannot reach the nodes ({self._session.describe()}); run_workload can")
+            self._leave_sandbox()
         try:
             self._cluster.up()
         except HarnessError as error:
             pytest.exit(str(error), returncode=error.exit_code)
         return self._cluster
+
+    def _leave_sandbox(self) -> None:
+        """Change to a backend whose nodes this process reaches, for all further tests. Without one, skip the test."""
+        try:
+            session = Session.open(self._asked, Log())
+        except HarnessError as error:
+            pytest.skip(f"the fixture cluster must reach the nodes, which run_workload need not: {error.message}")
+        self._cluster.close()
+        self._session, self.config = session, session.fill(self._asked)
+        parts = self._parts.difference(session.backend.lacks)
+        self._cluster = StandingCluster(session, self._asked, self._store, Log(), parts)
 
     def close(self) -> None:
         """Remove the machines."""

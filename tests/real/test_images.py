@@ -9,12 +9,14 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.packages import debian, images
 from kingslayer.clusters.packages.debian import KEYRING, Packages, find_mirror
+from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
 pytestmark = pytest.mark.docker
@@ -51,15 +53,23 @@ def test_two_processes_that_need_the_image_build_it_once(recipe: Path) -> None:
         assert pool.submit(ensure, recipe).result() == first
 
 
+def test_a_build_gets_the_proxies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The commands of a Dockerfile see them."""
+    monkeypatch.setenv("https_proxy", "http://127.0.0.1:9")
+    recipe = f"FROM {images.node_tag()}\nRUN exit ${{https_proxy##*:}}\n"
+    with pytest.raises(SourceError, match=r"code: 9\b"):
+        images.docker_build("kingslayer-test-proxy", recipe, tmp_path)
+
+
 def test_a_mirror_that_does_not_answer_is_an_error_and_no_image(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The error names the mirror and says what to do. No image and no file is left."""
+    """The error names the failed pull and the mirror, and says what to do. No image and no file is left."""
     (tmp_path / "sources.list").write_text("deb http://127.0.0.1:9/debian bookworm main\n")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr(images, "base_image", lambda: None)
+    monkeypatch.setattr(images, "base_image", Mock(side_effect=SourceError("toomanyrequests")))
     monkeypatch.setattr(images, "PACKAGES", Packages("bookworm", ["bash"], tmp_path))
-    with pytest.raises(ClusterError, match=r"127\.0\.0\.1:9") as raised:
+    with pytest.raises(ClusterError, match=r"toomanyrequests.*127\.0\.0\.1:9") as raised:
         images.ensure()
     assert "mirror" in raised.value.hint
     assert identity(images.node_tag()) == ""

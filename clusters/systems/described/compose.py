@@ -20,6 +20,7 @@ import yaml
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.nodes import Node, Root
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.foreign_image import Image, unpack_image
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.servers import Launch
@@ -108,6 +109,10 @@ class ComposeFile:
             for each in filter(None, (*own, *(network or {}).get("aliases", ()))):
                 yield from (each, f"{each}.{self.networks.get(key, key)}")
 
+    def __repr__(self) -> str:
+        return f"ComposeFile({self.path})"
+
+    @answered_by_caller
     def _resolved(self, options: Sequence[str]) -> Any:
         for tool in (["docker", "compose"], ["docker-compose"]):
             if shutil.which(tool[0]) and not _run([*tool, "version"], self.path.parent).returncode:

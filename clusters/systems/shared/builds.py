@@ -17,12 +17,15 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Root
+from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.answers import answered_by_caller
+from kingslayer.clusters.packages.archives import copy_into
 from kingslayer.clusters.packages.binaries import copy_binary, sha256
 from kingslayer.clusters.packages.foreign_image import Image, container, unpack_image
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.clusters.systems.shared.choices import VERSION
+from kingslayer.platforms import IS_LINUX
 
 ASK_LIMIT_S: Final = 20.0
 ANSWER_BYTES_MAX: Final = 1 << 16
@@ -73,7 +76,13 @@ class Program:
         path = Path(os.path.expanduser(name))
         installed, file = self.from_file(path if path.exists() else Path(shutil.which(name) or path))
         digest = sha256(file)
-        told = _ask_here(name, digest, (*installed.command, *self.question), tuple(installed.environment.items()))
+        argv, variables = (*installed.command, *self.question), tuple(installed.environment.items())
+        if IS_LINUX:
+            told = _ask_here(name, digest, argv, variables)
+        else:
+            images.ensure()
+            settings = (f"{key}={value}" for key, value in variables)
+            told = _ask_in(name, images.node_tag(), ("env", *settings, *argv), installed.paths, digest)
         return Build("binary", name, digest, self._version(name, told), installed)
 
     @answered_by_caller
@@ -125,10 +134,11 @@ def _ask_here(what: str, digest: str, argv: Sequence[str], variables: Sequence[t
 
 
 @functools.cache
-def _ask_in(what: str, image: str, argv: Sequence[str]) -> str:
-    """Return what a program prints in an image."""
+def _ask_in(what: str, image: str, argv: Sequence[str], paths: Sequence[Path] = (), digest: str = "") -> str:
+    """Return what a program prints in an image with these files of the host. The same digest is asked once."""
     try:
         with container(image, *argv) as created:
+            copy_into(created, "/", [*map(str, paths)])
             return _output(what, ["docker", "start", "--attach", created], os.environ)
     except SourceError as error:
         raise UsageError(f"{what} does not start: {error}", "try it with docker run") from error

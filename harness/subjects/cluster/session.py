@@ -150,7 +150,10 @@ class Session:
         check_facets(config, workload, self.system)
         check_bug(config, self.system)
         _check_rate(config)
-        return Prepared(self.fill(config), workload, schedule)
+        prepared = Prepared(self.fill(config), workload, schedule)
+        if self.sandbox:
+            self.sandbox.announce(self.paths, self.parts(prepared))
+        return prepared
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
         """Return the schedule of a run. It tells and raises as `prepare` does."""
@@ -174,10 +177,10 @@ class Session:
         async def whole() -> T:
             stop = Stop()
             with stopped_by_signals(stop, observer.warn, may_block_s(self.system)):
+                observer.phase(f"starting {amount(config.nodes, 'node')}")
                 if self.sandbox:
                     unused = Cluster(self.backend, self.system, config.node_names())
                     return await work(ClusterSubject(unused, *prepared), stop)
-                observer.phase(f"starting {amount(config.nodes, 'node')}")
                 async with self.cluster(config, stop, self.parts(prepared)) as cluster:
                     return await work(ClusterSubject(cluster, *prepared), stop)
 
@@ -382,12 +385,15 @@ def run(
 
 def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
     """Return what the sandbox of a session needs for a run."""
+    config, description = prepared.config, Path(prepared.config.system)
+    if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
+        config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
     return Job(
-        config=prepared.config,
+        config=config,
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),
         server_files=tuple(map(str, session.paths)),
-        user_files=tuple(map(str, user_files(prepared.config, store))),
+        user_files=tuple(map(str, user_files(config, store))),
         parts=tuple(sorted(session.parts(prepared))),
         answers=answers.encode(answered),
     )

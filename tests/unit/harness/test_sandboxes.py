@@ -16,7 +16,7 @@ import pytest
 from kingslayer.api.errors import ClusterError, ImpossibleFault, InternalError
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.backends.programs import LocalProgram
-from kingslayer.clusters.packages import answers
+from kingslayer.clusters.packages import answers, archives
 from kingslayer.harness.places import files, messages
 from kingslayer.harness.places.sandbox import Sandbox
 from kingslayer.harness.run.observer import Quiet
@@ -149,7 +149,7 @@ def test_a_description_travels_with_what_lies_beside_it(tmp_path, monkeypatch):
     (tmp_path / "kingslayer.toml").write_text('command = ["target/debug/client", "--at=1"]')
     monkeypatch.chdir(tmp_path)
     packed = io.BytesIO()
-    files.pack(map(str, files.user_files(RunConfig(system="kingslayer.toml"), Path("store"))), packed)
+    archives.pack(map(str, files.user_files(RunConfig(system="kingslayer.toml"), Path("store"))), packed)
     packed.seek(0)
     with tarfile.open(fileobj=packed) as archive:
         names = {str(Path("/", each.name).relative_to(tmp_path)) for each in archive if each.isfile()}

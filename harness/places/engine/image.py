@@ -1,0 +1,107 @@
+"""The image of the harness: that of a node, with the packages that kingslayer needs and with this very kingslayer.
+
+The caller may be a Mac, or have another Python. So nothing compiled is copied: pip fetches wheels for the image.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from importlib import metadata
+from pathlib import Path
+from typing import Final
+
+from kingslayer import release
+from kingslayer.clusters.backends import engine
+from kingslayer.clusters.packages import images
+from kingslayer.clusters.packages.base_image import exists
+from kingslayer.clusters.packages.debian import Packages
+from kingslayer.clusters.packages.sources import linux_wheels, pip, run
+from kingslayer.clusters.packages.unpack import unpack
+
+MAIN: Final = "kingslayer.harness.places.engine.main"
+CLIENTS: Final = ("etcd", "nats", "redis", "zookeeper")
+"""The extras with the clients of shipped systems."""
+PYTHON: Final = "3.11"
+SITE: Final = "usr/lib/python3/dist-packages"
+KEEP_HOURS: Final = 7 * 24
+"""An image of another build of kingslayer is removed when it is so old."""
+_LABEL: Final = "kingslayer.harness"
+_PACKAGE: Final = Path(release.__file__).parent
+_CPP: Final = Packages("bookworm", ("libstdc++6", "libgcc-s1"))
+"""Wheels expect these, and an image that was made of packages lacks them."""
+_USED: Final = "numpy msgspec yaml grpc kazoo nats redis"
+"""The packages that runs import. Each container would compile them anew."""
+_HINT: Final = "see that pip can reach a package index, and that the engine has 1 GB of room"
+
+
+def ensure() -> str:
+    """Build the image where the engine does not have it, and return its name.
+
+    Raises:
+        ClusterError: a package cannot be fetched, or a build failed.
+    """
+    wanted, sources = sorted(requirements()), sorted(_sources())
+    base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, wanted)])
+    tag = _tag(
+        "kingslayer-harness", [base.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]
+    )
+
+    def with_packages(context: Path) -> None:
+        install = [*pip("install"), "--no-compile", "--python-version", PYTHON, *linux_wheels()]
+        run("the packages of kingslayer", [*install, "--target", str(context / "files" / SITE), *wanted], cwd=context)
+        if not _has_cpp():
+            (context / "packages").mkdir()
+            for package in _CPP.fetch(context / "packages"):
+                unpack(package, context / "unpacked")
+            for library in context.glob("unpacked/**/lib*.so.[0-9]"):
+                shutil.copy(library, context / "files/usr/lib")
+        compile_them = f"cd /{SITE} && python3 -m compileall -q -j 0 -x /tests/ {_USED}"
+        images.docker_build(base, f"FROM {images.node_tag()}\nCOPY files/ /\nRUN {compile_them}\n", context)
+
+    def with_sources(context: Path) -> None:
+        for name in sources:
+            (copy := context / "files" / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(_PACKAGE / name, copy)
+        compile_it = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {MAIN}'"
+        recipe = f"FROM {base}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {compile_it}\n"
+        with engine.connect() as client:
+            client.api.prune_images({"dangling": False, "label": _LABEL, "until": f"{KEEP_HOURS}h"})
+        images.docker_build(tag, recipe, context)
+
+    if not exists(tag):
+        images.ensure()
+        images.build_once(base, "the image with kingslayer's packages", with_packages, _HINT)
+        images.build_once(tag, "the image of the harness", with_sources, _HINT)
+    return tag
+
+
+def requirements() -> Iterator[str]:
+    """Yield what pip installs: the caller's version of each package, or an older one for the image's Python."""
+    for line in metadata.requires("kingslayer") or ():
+        wanted, _, marker = line.partition(";")
+        if not marker or any(f'"{extra}"' in marker for extra in CLIENTS):
+            try:
+                yield f"{wanted.strip()},<={metadata.version(re.split(r'[^-.A-Za-z0-9_]', wanted)[0])}"
+            except metadata.PackageNotFoundError:
+                yield wanted.strip()
+
+
+def _sources() -> Iterator[Path]:
+    """Yield the files of this kingslayer, relative to its folder. Its kernels also run as plain Python."""
+    for folder, folders, names in os.walk(_PACKAGE, followlinks=True):
+        folders[:] = (name for name in folders if name != "__pycache__")
+        paths = (Path(folder, name).relative_to(_PACKAGE) for name in names)
+        yield from (path for path in paths if path.suffix not in (".so", ".pyd", ".c"))
+
+
+def _tag(name: str, parts: list[bytes]) -> str:
+    return f"{name}:{hashlib.sha256(b''.join(parts)).hexdigest()[:12]}"
+
+
+def _has_cpp() -> bool:
+    argv = ["docker", "run", "--rm", "--network=none", images.node_tag(), "find", "/usr/lib", "-name", "libstdc++.so.6"]
+    return bool(run("the image of the nodes", argv, cwd=Path("/")).strip())

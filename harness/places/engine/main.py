@@ -1,0 +1,115 @@
+"""The main process of the harness's container. It ends when its stdin does, and the agents end with it.
+
+Its first lines are its own: it reads the Job, says that the pipes exist, and reads the addresses of the nodes.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import queue
+import signal
+import threading
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import msgspec
+
+from kingslayer.api.protocols import Node, Unavailable
+from kingslayer.clusters.backends.agent_connection import AgentConnection
+from kingslayer.clusters.backends.docker import FOLDER
+from kingslayer.clusters.backends.endpoint import HarnessEndpoint
+from kingslayer.clusters.backends.programs import LocalProgram
+from kingslayer.clusters.backends.remote_backend import RemoteBackend
+from kingslayer.clusters.backends.remote_node import RemoteNode
+from kingslayer.harness.places import messages
+from kingslayer.harness.places.engine import node
+from kingslayer.harness.places.engine.containers import Nodes
+from kingslayer.harness.places.sandbox import Job
+
+_CONNECT: Final = 'exec 3<&0; cat <&3 >"$0.in" & exec cat "$0.out" 3<&-'
+"""Joins stdin and stdout to a node's pipes."""
+
+
+class SiblingBackend(RemoteBackend):
+    """Implements kingslayer.api.protocols.Backend with the containers that the caller has started."""
+
+    name = "docker"
+
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__()
+        self._nodes = nodes
+        self.lacks: Mapping[str, str] = nodes.lacks
+
+    def probe(self) -> Unavailable | None:
+        return None
+
+    def enter(self) -> None:
+        """Do nothing: this process is on the nodes' network."""
+
+    def describe(self) -> str:
+        return self._nodes.description
+
+    async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
+        addresses = self._nodes.addresses
+
+        async def start(name: str) -> RemoteNode:
+            agent = await self.open_agent(AgentConnection.open([], name, start=partial(_become, name)))
+            return await RemoteNode(name, addresses[name], f"{FOLDER}/node", agent).setup([*addresses.values()], parts)
+
+        self.harness = HarnessEndpoint(node.own_address())
+        return list[Node](await self.start_nodes(map(start, names)))
+
+
+async def _become(name: str, argv: Sequence[str]) -> LocalProgram:
+    """Let a waiting node run a command, and return the connection to it."""
+    Path(f"{node.PIPES}/{name}.argv").write_text(json.dumps(argv))
+    return await LocalProgram.start(["sh", "-c", _CONNECT, f"{node.PIPES}/{name}"])
+
+
+def _listen(orders: BinaryIO, verdicts: queue.SimpleQueue[bytes]) -> None:
+    for line in orders:
+        if line == messages.STOP:
+            os.kill(os.getpid(), signal.SIGINT)
+        else:
+            verdicts.put(line)
+    os._exit(0)
+
+
+def _write(lines: queue.SimpleQueue[bytes], output: BinaryIO) -> None:
+    """Write lines until an empty one comes. A slow connection to the caller must not hold the clients up."""
+    while line := lines.get():
+        output.write(line)
+        output.flush()
+
+
+def main() -> None:
+    """Do one run."""
+    orders, output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)  # the user's code may print
+    job = msgspec.json.decode(orders.readline(), type=Job)
+    node.link(path for path in job.server_files if not os.path.lexists(path))
+    os.mkdir(node.PIPES, 0o700)
+    for name in job.config.node_names():
+        for end in ("in", "out"):
+            os.mkfifo(f"{node.PIPES}/{name}.{end}", 0o600)
+    os.write(output.fileno(), b"ready\n")
+    from kingslayer.harness.places.inside import serve  # it loads while the nodes start
+
+    backend = SiblingBackend(msgspec.json.decode(orders.readline(), type=Nodes))
+    lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+    verdicts: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+    threading.Thread(target=_listen, args=(orders, verdicts), daemon=True).start()
+    writer = threading.Thread(target=_write, args=(lines, output), daemon=True)
+    writer.start()
+    serve(job, backend, lines.put, lambda: verdicts.get() == messages.KEEP)
+    lines.put(b"")
+    writer.join()
+    os._exit(0)  # whatever threads the user's code has left
+
+
+if __name__ == "__main__":
+    main()
