@@ -262,10 +262,14 @@ def test_a_host_behind_another(hosts: Hosts, home: Path) -> None:
     assert asyncio.run(main()) == "lab2\n"
 
 
+DETACHED = "ProxyJump lab1,admin@lab3\nForkAfterAuthentication yes\nStdinNull yes\nSessionType none"
+"""Settings of a host that its user takes only for tunnels."""
+
+
 @pytest.mark.parametrize(
     "settings",
-    ["ProxyJump lab1,admin@lab3", "ProxyCommand ssh -F {ssh}/direct -W %h:%p lab1"],
-    ids=["jumps", "command"],
+    ["ProxyJump lab1,admin@lab3", "ProxyCommand ssh -F {ssh}/direct -W %h:%p lab1", DETACHED],
+    ids=["jumps", "command", "detached"],
 )
 def test_settings_mean_what_they_mean_to_ssh(hosts: Hosts, home: Path, settings: str) -> None:
     """An included file names the way to the host, whose key only a wildcard and an alias find among marked lines."""

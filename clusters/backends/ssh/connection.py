@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import pwd
 import secrets
@@ -37,6 +38,8 @@ OPTIONS: Final = (
     "ServerAliveCountMax=4", "RequestTTY=no", "RemoteCommand=none", "ClearAllForwardings=yes", "LogLevel=INFO",
 )  # fmt: skip
 """The settings that kingslayer overrides."""
+LATER_OPTIONS: Final = ("ForkAfterAuthentication=no", "StdinNull=no", "SessionType=default")
+"""Those that OpenSSH knows since 8.7. The connection lives as long as its `cat` has an input."""
 
 
 class Connection:
@@ -55,7 +58,7 @@ class Connection:
         socket = Path(f"/tmp/kingslayer-ssh-{secrets.token_hex(8)}")  # noqa: S108 (its path must be short)
         self._shared = ["ssh", "-F", os.devnull, "-S", str(socket), "-o", "ProxyCommand=false", "-T", "host"]
         with tempfile.TemporaryFile() as errors, tempfile.NamedTemporaryFile("w") as config:
-            argv = ["ssh", *_home_settings(config), "-S", str(socket), *(f"-o{each}" for each in OPTIONS)]
+            argv = ["ssh", *_home_settings(config), "-S", str(socket), *overrides()]
             try:
                 master = subprocess.Popen(  # noqa: S603
                     [*argv, *host.arguments(), "cat"], start_new_session=True,
@@ -133,6 +136,16 @@ def _end(master: subprocess.Popen[bytes], socket: Path, owner_pid: int) -> None:
         if master.poll() is None:
             os.killpg(master.pid, signal.SIGKILL)
     socket.unlink(missing_ok=True)
+
+
+@functools.cache
+def overrides() -> list[str]:
+    """Return the arguments of `ssh` for the settings that kingslayer overrides. An older `ssh` refuses some."""
+    later = [f"-o{each}" for each in LATER_OPTIONS]
+    with contextlib.suppress(FileNotFoundError):
+        if subprocess.run(["ssh", "-G", "-F", os.devnull, *later, "host"], capture_output=True).returncode:  # noqa: S603, S607
+            later = []
+    return [*(f"-o{each}" for each in OPTIONS), *later]
 
 
 def _home_settings(config: IO[str]) -> list[str]:
