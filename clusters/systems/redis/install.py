@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kingslayer.clusters.packages.debian import Packages, find_mirror
-from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
+from kingslayer.api.errors import ClusterError
+from kingslayer.clusters.packages.c_library import with_libraries
+from kingslayer.clusters.packages.debian import Packages
+from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Conda, Source, conda_client
 from kingslayer.clusters.systems.shared.builds import Program
@@ -19,13 +21,15 @@ _PACKAGES: Final = (
 SOURCES: Final[Mapping[str, Sequence[Source]]] = {"7.0.15": [Packages("bookworm", _PACKAGES)]}
 
 VERSIONS: Final = tuple(SOURCES)
+ON_CONDA: Final = "7.0.12"
+"""The nearest version that conda-forge has."""
 OLDEST: Final = "6.2"
 PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
 
 
 def default_version() -> str:
-    """Return the tested version. A host without Debian's apt gets the nearest one that conda-forge has, if it can."""
-    return "7.0.12" if conda_client() and not find_mirror() else VERSIONS[-1]
+    """Return the tested version. It is the same on every machine, so that known findings match."""
+    return VERSIONS[-1]
 
 
 def sources(version: str) -> list[Source]:
@@ -39,7 +43,10 @@ def install(version: str) -> Installed:
     Raises:
         ClusterError: no source has it.
     """
-    files = ensure(Server("redis", version, sources(version)))
-    return Installed(
-        (files,), (str(find(files, "usr/bin/redis-server", "bin/redis-server")),), {"LD_LIBRARY_PATH": libraries(files)}
-    )
+    try:
+        files = ensure(Server("redis", version, sources(version)))
+    except ClusterError as error:
+        if version in SOURCES and conda_client():
+            error.hint += f". conda-forge has redis:{ON_CONDA}"
+        raise
+    return with_libraries(files, find(files, "usr/bin/redis-server", "bin/redis-server"))

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, default_version, install
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 
@@ -48,7 +48,6 @@ class Redis(UpgradeSystem):
     )
     oldest = OLDEST
     program = PROGRAM
-    default_version = staticmethod(default_version)
     tunable: ClassVar = {"hz": (10, 100), "repl-backlog-size": ("16kb", "1mb"), "repl-diskless-sync": ("yes", "no")}
     clients: ClassVar = {"register": "RedisRegister", "lock": "RedisLock"}
     port = SENTINEL_PORT

@@ -10,7 +10,7 @@ from kingslayer.api.errors import InternalError
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, default_version, install
+from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.redis.system import PORT, ask, version_of
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 
@@ -29,7 +29,6 @@ class Redlock(UpgradeSystem):
     )
     oldest = OLDEST
     program = PROGRAM
-    default_version = staticmethod(default_version)
     clients: ClassVar = {"lock": "RedlockLock"}
     port = PORT
     extra = "redis"

@@ -9,9 +9,10 @@ from typing import Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.binaries import content_name
+from kingslayer.clusters.packages.c_library import with_libraries
 from kingslayer.clusters.packages.copies import copy_once
 from kingslayer.clusters.packages.debian import Packages
-from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
+from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.packages.sources import Conda, Release, Source
@@ -26,8 +27,7 @@ SOURCES: Final[Mapping[str, Sequence[Source]]] = {
 VERSIONS: Final = tuple(SOURCES)
 OLDEST: Final = "3.6"
 
-# One Java with the libraries of ZooKeeper runs all versions. It needs the C library of this suite or a later one, which
-# every node has.
+# One Java with the libraries of ZooKeeper runs all versions.
 _JAVA: Final = Server(
     "java",
     "17",
@@ -115,8 +115,8 @@ def _class_path(jar: Path) -> list[Path]:
 def _with_java(files: Path, class_path: Sequence[Path]) -> Installed:
     java = ensure(_JAVA)
     program = find(java, "usr/lib/jvm/java-17-openjdk-*/bin/java", "lib/jvm/bin/java", "bin/java")
-    command = (str(program), "-cp", ":".join(map(str, class_path)))
-    return Installed((java, files), command, {"LD_LIBRARY_PATH": libraries(java)})
+    paths, command, environment, _ = with_libraries(java, program)
+    return Installed((*paths, files), (*command, "-cp", ":".join(map(str, class_path))), environment)
 
 
 PROGRAM: Final = Jars(
