@@ -14,6 +14,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import BasicNode, Role, missing_parts
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, Fault, HasUpgrades, NodeGroup, System
 from kingslayer.api.relays import RELAYS
+from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
@@ -55,10 +56,12 @@ class Family:
         cluster_wide: whether a fault holds it on all nodes, and not only on the nodes that it hits.
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
+        tables: those that give a description this capability.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
         may_use: parts that it acts on where the backend has them.
         interval_s: the longest default of --interval, in runs that have only such families.
+        spans_ms: the least and the most of each parameter that is a duration. Scenarios scale it only so far.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
         role: of the nodes that it hits in a run with several roles; see roles.py. None for the families of this folder.
@@ -75,10 +78,12 @@ class Family:
     cluster_wide: bool = False
     nodes_min: int = 1
     needs: type | None = None
+    tables: str = field(default="", kw_only=True)
     why_not_in_all: str = ""
     uses: tuple[str, ...] = ()
     may_use: tuple[str, ...] = ()
     interval_s: float = math.inf
+    spans_ms: Mapping[str, tuple[float, float]] = field(default_factory=dict, kw_only=True)
     decides: tuple[str, ...] = ()
     check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
     role: Role | None = None
@@ -126,7 +131,8 @@ class Family:
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):
-            return f"{system.name} cannot do it"
+            tables = info_of(system).is_described and self.tables
+            return f"the description needs {tables}" if tables else f"{system.name} cannot do it"
         if self.needs_next_version and isinstance(system, HasUpgrades) and not system.next_version:
             return f"{system.version} has no known next version: start with an older one, or name one with --upgrade-to"
         return ""

@@ -11,6 +11,7 @@ from kingslayer.nemesis.targets import Params
 Kind = Literal["delay", "loss", "duplicate", "reorder", "corrupt", "rate", "storm"]
 KINDS: Final[tuple[Kind, ...]] = ("delay", "loss", "duplicate", "reorder", "corrupt", "rate", "storm")
 EFFECT_FIELDS: Final = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "rate_kbit")
+DELAY_MS_MAX: Final = 10_000
 
 
 class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
@@ -38,7 +39,7 @@ class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
     def __post_init__(self) -> None:
         if any(not 0 <= getattr(self, name) <= 0.9 for name in ("loss", "duplicate", "reorder", "corrupt")):
             raise ValueError("loss, duplicate, reorder and corrupt are probabilities of at most 0.9")
-        if not 0 <= self.jitter_ms <= self.delay_ms <= 10_000:
+        if not 0 <= self.jitter_ms <= self.delay_ms <= DELAY_MS_MAX:
             raise ValueError("delay_ms is at most 10000, and jitter_ms at most delay_ms")
         if self.reorder and not self.delay_ms - self.jitter_ms:
             raise ValueError("reorder needs a delay_ms above jitter_ms, since packets can only overtake delayed ones")

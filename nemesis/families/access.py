@@ -12,7 +12,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
 from kingslayer.nemesis.measure import every, until
-from kingslayer.nemesis.packet_effects import EFFECT_FIELDS, PacketEffects, choose_effects
+from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
 from kingslayer.nemesis.targets import LEADER, Target, check_target, pick
 
 CLIENTS = "clients"
@@ -154,5 +154,6 @@ FAMILY = Family(
     build=Access,
     effects=(),
     holds=("access",),
+    spans_ms={"delay_ms": (0, DELAY_MS_MAX)},
     uses=("packets", "probes"),
 )

@@ -88,6 +88,7 @@ FAMILY = Family(
     cluster_wide=True,
     nodes_min=2,
     needs=HasAdministration,
+    tables="[actions]",
     why_not_in_all="after a compaction, the data of etcd's nodes cannot be compared; ask for it by name",
     wording=Wording(partial(sentences.listing, but=["actions"])),
 )

@@ -22,6 +22,7 @@ from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.measure import log_sizes
 from kingslayer.nemesis.points import (
     DURING,
+    HOLD_MS_MAX,
     INTERVAL_S,
     WHY_NOT_IN_ALL,
     WORDING,
@@ -101,6 +102,7 @@ FAMILY = Family(
     uses=("file_points",),
     may_use=("disk",),
     interval_s=INTERVAL_S,
+    spans_ms={"hold_ms": (0, HOLD_MS_MAX)},
     decides=("site", "nth", "within_s"),
     wording=WORDING,
 )

@@ -130,6 +130,7 @@ FAMILY = Family(
     cluster_wide=True,
     nodes_min=3,
     needs=CanBeDamaged,
+    tables="[files] and [members]",
     why_not_in_all="no system promises to survive damage to its files; ask for it by name",
     uses=("files",),
 )

@@ -35,6 +35,7 @@ ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 ASK_S: Final = 1.0
 """How long the fault waits for the work that it asks of a server."""
 HINT: Final = "report this with the kernel's version"
+HOLD_MS: Final = (20, 2000)
 
 
 class DiskParams(TargetParams, frozen=True, kw_only=True):
@@ -52,7 +53,8 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if (self.trouble == "slow") != bool(self.hold_ms) or (self.hold_ms and not 20 <= self.hold_ms <= 2000):
+        least, most = HOLD_MS if self.trouble == "slow" else (0, 0)
+        if not least <= self.hold_ms <= most:
             raise ValueError("a slow disk has hold_ms, 20 to 2000, and no other has")
 
 
@@ -152,5 +154,6 @@ FAMILY = Family(
     build=Disk,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
     holds=("servers",),  # a server may die of it
+    spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),
 )

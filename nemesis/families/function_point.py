@@ -15,6 +15,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.points import (
+    HOLD_MS_MAX,
     INTERVAL_S,
     WHY_NOT_IN_ALL,
     WORDING,
@@ -86,6 +87,7 @@ FAMILY = Family(
     why_not_in_all=WHY_NOT_IN_ALL,
     uses=("function_points",),
     interval_s=INTERVAL_S,
+    spans_ms={"hold_ms": (0, HOLD_MS_MAX)},
     decides=("site",),
     check_servers=check_servers,
     wording=WORDING,

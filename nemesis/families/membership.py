@@ -114,4 +114,5 @@ FAMILY = Family(
     cluster_wide=True,
     nodes_min=3,
     needs=HasMembership,
+    tables="[members]",
 )

@@ -11,7 +11,7 @@ from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.grudge import Grudge, Shape, grudge, possible_shapes
 from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
 from kingslayer.nemesis.measure import every, until
-from kingslayer.nemesis.packet_effects import EFFECT_FIELDS, PacketEffects, choose_effects
+from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
 
 
 class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
@@ -110,6 +110,7 @@ FAMILY = Family(
     build=Packets,
     effects=(),
     holds=("links",),
+    spans_ms={"delay_ms": (0, DELAY_MS_MAX)},
     cluster_wide=True,
     nodes_min=2,
     uses=("packets", "probes"),

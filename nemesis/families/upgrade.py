@@ -103,6 +103,7 @@ FAMILY = Family(
     holds=("servers", "links", "access"),  # the new server must be able to serve
     cluster_wide=True,
     needs=HasUpgrades,
+    tables="[upgrade]",
     why_not_in_all="it tests a second version; ask for it by name",
     wording=Wording(partial(sentences.listing, but=["back"])),
 )

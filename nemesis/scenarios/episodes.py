@@ -6,6 +6,7 @@ The nemesis looks them up. So a stored schedule hits the same roles again, which
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -70,7 +71,8 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
     params: dict[str, Any] = {}
     for key, value in table.params.items():
         if f"{key}_ms" in fields and isinstance(value, int | float):
-            params[f"{key}_ms"] = round(value * failover_s * 1000)
+            least, most = family(table.kind).spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
+            params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
         elif key in ("nodes", "order") and isinstance(value, list):
             named = [rank for each in value for rank in ranks.get(str(each), [each])]
             params[key] = named + [each for each in nodes if key == "order" and each not in named]

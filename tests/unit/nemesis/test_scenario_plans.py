@@ -40,6 +40,13 @@ def test_each_side_needs_the_pivot_for_a_majority(count):
         assert all(one.stop_s < other.start_s for one in steps for other in steps if one.episode < other.episode)
 
 
+@pytest.mark.parametrize("failover_s", [0.1, 7, 60])
+@pytest.mark.parametrize("name", FILES)
+def test_a_scenario_fits_a_quick_and_a_slow_system(name, failover_s):
+    """Its delays stay within what their families allow."""
+    assert {each.kind for each in planned(name, time_limit_s=1, failover_s=failover_s)} == {*shipped(name).families()}
+
+
 def test_times_are_in_failovers():
     """Also those in the parameters of a fault. One episode comes even if it ends after the time limit."""
     (short,), (long,) = (planned("late-messages", time_limit_s=1, failover_s=each) for each in (1, 3))
