@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -69,6 +69,7 @@ class _File(msgspec.Struct, kw_only=True):
     options: dict[str, str | int | list[str | int]] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
     survives: list[str] = []
+    detects_damage: bool = False
     not_in_all: dict[str, str] = {}
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
@@ -79,6 +80,7 @@ class _File(msgspec.Struct, kw_only=True):
     digest: Any = None
     actions: Any = None
     upgrade: Any = None
+    files: dict[Literal["log", "database"], list[str]] = {}
 
 
 @dataclass(frozen=True)
@@ -94,6 +96,7 @@ class Description:
         server, client: the tables.
         requests: by facet, its table of HTTP requests.
         status, members, digest, actions, upgrade: these tables, or None.
+        files: by kind, the globs of the files that the fault damage may hit.
     """
 
     file: str
@@ -110,6 +113,7 @@ class Description:
     digest: Any
     actions: Any
     upgrade: Any
+    files: Mapping[str, Sequence[str]]
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -178,6 +182,9 @@ def read_description(file: str) -> Description:
         if not values or not re.fullmatch(r"[A-Za-z_][\w-]*", name) or name in _RESERVED:
             hint = f"give it a value, and a plain name other than {', '.join(_RESERVED)}"
             raise UsageError(f"{file}: [options] cannot have {name!r}", hint)
+    for glob in (each for globs in top.files.values() for each in globs):
+        if not glob or glob.startswith(("/", "{")) or ".." in glob.split("/"):
+            raise UsageError(f"{file}: [files] cannot have {glob!r}", 'give a glob below {folder}, such as "wal/*.log"')
     path = Path(file).absolute()
     server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
     found = Description(
@@ -195,6 +202,7 @@ def read_description(file: str) -> Description:
         digest=top.digest,
         actions=top.actions,
         upgrade=top.upgrade,
+        files=dict(top.files.items()),
     )
     templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
     _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
@@ -221,6 +229,7 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
         has_cas=client.cas and (not is_table or "cas" in register),
         cas_creates=not (is_table and register.get("create") is False),
         survives=tuple(top.survives),
+        detects_damage=top.detects_damage,
         not_in_all=top.not_in_all,
         log_excuses=server.log_excuses,
         stops_by_design=server.stops_by_design,

@@ -90,6 +90,8 @@ class DescribedSystem:
 
     def _add_capabilities(self, upgrade_to: str) -> None:
         description = self.description
+        if description.files:
+            self.files = description.files
         self._members = None if description.members is None else Members(description, self)
         if self._members is not None:
             self.remove, self.add, self.members = self._members.remove, self._members.add, self._members.members

@@ -72,7 +72,7 @@ def why_unfit(
         if info.survives and name not in info.survives:
             return f"it needs the fault {name}, which is not in the system's `survives`"
         if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:
-            return "it needs a system that promises to notice damaged files: `detects_damage` in its SystemInfo"
+            return "it needs the promise that servers notice damaged files: `detects_damage` in a description or `info`"
     return ""
 
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
 
-from kingslayer.api.errors import ClientError, ClusterError
-from kingslayer.api.protocols import HasAdministration, HasDigest, HasMembership, HasUpgrades, NodeDigest
+from kingslayer.api.errors import ClientError, ClusterError, UsageError
+from kingslayer.api.protocols import CanBeDamaged, HasAdministration, HasDigest, HasMembership, HasUpgrades, NodeDigest
 from kingslayer.clusters.systems.described import members
 from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.nemesis import family
 from tests.real.stand_in import ADMIN, CLIENT, NO_CAS
 from tests.unit.clusters.described.described import NODES, described
+from tests.wording import gives
 
 SERVER = f"""{CLIENT}{NO_CAS}
 [server]
@@ -59,6 +62,20 @@ class Node:
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch):
     monkeypatch.setattr(members, "POLL_S", 0)
+
+
+def test_files_and_members_let_a_server_be_damaged(tmp_path):
+    """Only the server's own files, though."""
+    files = '[files]\nlog = ["wal/*"]\n'
+    system = described(tmp_path, f"detects_damage = true\n{MEMBERS}{files}")
+    assert isinstance(system, CanBeDamaged)
+    assert (system.files, system.info.detects_damage) == ({"log": ["wal/*"]}, True)
+    assert gives(family("damage").why_impossible(SimpleNamespace(lacks={}), described(tmp_path, SERVER)), "[files]")
+    assert not any(isinstance(described(tmp_path, each), CanBeDamaged) for each in (MEMBERS, SERVER + files))
+    for wrong in ("../*", "/var/*", "{folder}/wal/*"):
+        with pytest.raises(UsageError) as refused:
+            described(tmp_path, MEMBERS + files.replace("wal/*", wrong))
+        assert gives(refused.value.message, wrong)
 
 
 def test_a_description_has_only_the_capabilities_of_its_tables(tmp_path):
