@@ -140,8 +140,8 @@ class Library(Subject):
             workers.loss_of = (
                 board.loss_of if self.checked is not ELECTOR else lambda slot: lambda: board.holder != slot
             )
-            run.recorder.methods = {"lead": self.checked.required[0]}
             await unless(run.stop, _prepare(workers, starter))
+            run.recorder.methods = {"lead": self.checked.required[0]}  # the first use of the recorder starts the clock
             faults, timeout_s = nemesis_of(workers, server), self.promises.tested_timeout_s
             keeps = cycle(run.random.sample([False, True], 2))
             traffic, watched = traffic_of(self.schedule, server.relays if server else {}), self._watched(methods)
