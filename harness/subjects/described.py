@@ -27,7 +27,7 @@ from kingslayer.harness.subjects.jobs.run import JobQueue, queue_of
 from kingslayer.harness.subjects.jobs.subject import Queue
 from kingslayer.harness.subjects.library.programs import Program
 from kingslayer.harness.subjects.library.run import Workers, library_of
-from kingslayer.harness.subjects.library.subject import LEADER, LOCK, Library
+from kingslayer.harness.subjects.library.subject import LEADER, LOCK, SEMAPHORE, Library
 from kingslayer.harness.subjects.shared.commands import SERVER, complete
 from kingslayer.harness.subjects.shared.server import NODES, Address, Server, addressed
 from kingslayer.harness.subjects.shared.variation import replay_of
@@ -53,6 +53,9 @@ _ARGUMENTS: Final = {
 _OF_CLUSTER: Final = ("nodes", "backend", "options")
 _NOT_KEYS: Final = {"connect", "refusals", "processes", "virtual_time", "submit", "worker", "server", "store", "seed"}
 """Their arguments that a description does not have, or has in another form."""
+_REQUIRED: Final = {"leader": (), "lock": (), "semaphore": ("permits",), "jobs": ("submit", "promises")}
+"""For each value of `check`, the keys that only it has."""
+_KINDS: Final = {"leader": LEADER, "lock": LOCK, "semaphore": SEMAPHORE}
 _OF_ADDRESS: Final = ("address", "address.host", "address.port")
 
 
@@ -65,11 +68,12 @@ class _File(msgspec.Struct, kw_only=True):
 class _WorkersTable(msgspec.Struct, kw_only=True):
     """The keys of [workers] besides the arguments of `Workers` or `JobQueue`."""
 
-    check: Literal["leader", "lock", "jobs"]
+    check: Literal["leader", "lock", "semaphore", "jobs"]
     program: Words
     build: Words | None = None
     submit: Words | None = None
     promises: list[str] = []
+    permits: int = 1
 
 
 class _ServerTable(msgspec.Struct, kw_only=True):
@@ -118,7 +122,7 @@ class Described:
 
     @property
     def check(self) -> str:
-        """What is checked: leader, lock or jobs."""
+        """What is checked: leader, lock, semaphore or jobs."""
         return self._table.check
 
     def run(self, store: Path, observer: Observer) -> Result:
@@ -154,9 +158,11 @@ class Described:
         where, own = f"{self._file}: [workers]", [*_WorkersTable.__struct_fields__]
         is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
         fields = [each for each in dataclasses.fields(JobQueue if is_queue else Workers) if each.name not in _NOT_KEYS]
-        if not isinstance(raw, dict) or raw.get("check") not in ("leader", "lock", "jobs"):
-            raise UsageError(f"{where} does not say what to check", 'write check = "leader", "lock" or "jobs"')
-        required = ["program", "submit", "promises"] if is_queue else ["program"]
+        if not isinstance(raw, dict) or raw.get("check") not in [*_REQUIRED]:
+            raise UsageError(
+                f"{where} does not say what to check", 'write check = "leader", "lock", "semaphore" or "jobs"'
+            )
+        required = ["program", *_REQUIRED[raw["check"]]]
         require_keys(raw, ["check", *required, "build", *(each.name for each in fields)], required, where, PAGE)
         for each in fields:
             if isinstance(each.default, bool) and not isinstance(raw.get(each.name, False), bool):
@@ -201,7 +207,9 @@ class Described:
         else:
             elects, source = self.check == "leader", f"{self._file}: [workers] program"
             program = Program(self._name, self._program, elects, self._folder, source)
-            subject, store = library_of(Workers(program, processes=True, **common), LEADER if elects else LOCK)
+            subject, store = library_of(
+                Workers(program, processes=True, **common), _KINDS[self.check], self._table.permits
+            )
         values = self._values | {"seed": subject.config.seed}
         flags = [word for key, option in OPTIONS.items() if key in values for word in option.words(values[key])]
         replay = replay_of(subject.config, command_line(["kingslayer", "run", self._file, *flags]))

@@ -10,8 +10,8 @@ quick="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 javac -cp $jar -d "$folder" "$(dirname "$0")/Latch.java"
 cd "$folder"
 
-serve() { # with ticks of 5 s, a session lasts at least 10 s
-  java $quick -cp $jar -Dzookeeper.admin.enableServer=false org.apache.zookeeper.server.ZooKeeperServerMain "$port" data 5000 \
+serve() { # with ticks of 10 s, a session lasts 20 s
+  java $quick -cp $jar -Dzookeeper.admin.enableServer=false org.apache.zookeeper.server.ZooKeeperServerMain "$port" data 10000 \
     >>server.log 2>&1 &
   server=$! pids="$pids $!"
 }
@@ -32,9 +32,10 @@ campaign second
 await_clients
 sleep 10
 kill -9 $server
-sleep 20
+wait $server 2>/dev/null || true
+sleep 35
 serve
 await_clients
-sleep 30
+sleep 40
 echo "first: $(xargs <first); second: $(xargs <second)"
 [ "$(tail -qn1 first second | grep -c leading)" -lt 2 ]

@@ -173,6 +173,6 @@ class Workers:
                 )
 
 
-def library_of(workers: Workers, kind: Kind) -> tuple[Library, Path]:
+def library_of(workers: Workers, kind: Kind, permits: int = 1) -> tuple[Library, Path]:
     """Return the subject of a check and its store, for a caller that does the run itself."""
-    return workers._subject(kind)  # noqa: SLF001 - the class is public, and its subject is not
+    return workers._subject(kind, permits)  # noqa: SLF001 - the class is public, and its subject is not

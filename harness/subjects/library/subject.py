@@ -232,7 +232,7 @@ class Library(Subject):
             promises.loss_s,
             may_go_on=self.may_go_on,
             has_points=has_calls,
-            has_sites=has_calls and not isinstance(self.recipe.connect, Program),
+            has_sites=has_calls,
             server=self.server,
         )
         self.promises = replace(promises, time_limit=self.config.time_limit_s)

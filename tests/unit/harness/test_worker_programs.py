@@ -100,6 +100,13 @@ def test_a_lock_that_everybody_gets_is_found_by_the_command():
     assert python_arguments(config)[2:] == ["run", f"./{file}", "--nodes", "3", "--seed", "7"]
 
 
+@pytest.mark.parametrize(("slots", "verdict"), [(2, "valid"), (3, "invalid")])
+def test_a_semaphore_has_as_many_holders_as_permits(slots, verdict):
+    """Each program here has a file lock of its own, which it shares with none or one of the others."""
+    script = LOCK.replace("9>lock", f"9>lock$(($(echo $KINGSLAYER_WORKER | cut -c2) % {slots}))")
+    assert run(describe("semaphore", script, permits=2, count=3)).summary.verdict == verdict
+
+
 def test_pytest_runs_the_description():
     """The description is the only test, and the failure has no traceback."""
     describe("lock", f"while read -r request; do {OK}; done")
@@ -143,7 +150,11 @@ def test_no_program_outlives_a_kill_of_the_harness(tmp_path):
         time.sleep(0.02)
 
 
-def test_a_queue_that_runs_each_job_twice_is_found():
+@pytest.mark.parametrize(
+    ("promise", "found"),
+    [("at least once", set()), pytest.param("at most once", {"job ran twice"}, marks=pytest.mark.soak)],
+)
+def test_a_queue_that_runs_each_job_twice_keeps_one_promise(promise, found):
     """Its jobs speak the protocol of job.py, and its command `submit` gets each of them."""
     script = """
     while sleep 0.02; do
@@ -158,8 +169,9 @@ def test_a_queue_that_runs_each_job_twice_is_found():
     done
     """
     keys = {"program": "bash worker.sh", "build": "mkdir jobs taken", "submit": "touch jobs/{job}"}
-    file = describe("jobs", script, **keys, promises=["at most once"], longest_job=0.05, patience=0.3)
-    assert {*kinds(run(file))} == {"job ran twice"}
+    file = describe("jobs", script, **keys, promises=[promise], longest_job=0.05, patience=3, time_limit=2)
+    result = run(file)
+    assert (result.summary.verdict, {*kinds(result)}) == ("invalid" if found else "valid", found)
 
 
 @pytest.mark.parametrize(
