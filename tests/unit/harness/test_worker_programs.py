@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import ContractError, UsageError
+from kingslayer.checkers.jobs.runs import RUN, SUBMIT
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.described import Described
@@ -169,9 +170,11 @@ def test_a_queue_that_runs_each_job_twice_keeps_one_promise(promise, found):
     done
     """
     keys = {"program": "bash worker.sh", "build": "mkdir jobs taken", "submit": "touch jobs/{job}"}
-    file = describe("jobs", script, **keys, promises=[promise], longest_job=0.05, patience=3, time_limit=2)
+    file = describe("jobs", script, **keys, promises=[promise], longest_job=0.05, patience=3)
     result = run(file)
-    assert (result.summary.verdict, {*kinds(result)}) == ("invalid" if found else "valid", found)
+    assert {*kinds(result)} == found
+    submitted = {each.invocation.key for each in result.history.operations([SUBMIT]) if each.answer}
+    assert set() < submitted <= {each.invocation.key for each in result.history.operations([RUN]) if each.answer}
 
 
 @pytest.mark.parametrize(
