@@ -14,11 +14,12 @@ from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
 from kingslayer.clusters.agent.processes import OUTPUT_BYTES, Refused, descendants, is_runtime, parents
 from kingslayer.clusters.agent.rights import as_server, spawn
-from kingslayer.clusters.agent.seccomp import Seccomp
 
 if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable
+
+    from kingslayer.clusters.agent.seccomp import Seccomp
 
 KILL_TIMEOUT_S = 2.0
 """So much is kept of the last output of a server that ends by itself: a panic with its stack trace."""
@@ -77,6 +78,8 @@ class Machine:
     @functools.cached_property
     def seccomp(self) -> Seccomp:
         """The filter of system calls, which all later children get. Raises Refused if this kernel has none."""
+        from kingslayer.clusters.agent.seccomp import Seccomp  # late: the harness imports this file on Windows, too
+
         seccomp = Seccomp(self.selector)
         self.spawn, self.select = seccomp.spawn, seccomp.select
         return seccomp

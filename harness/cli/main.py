@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kingslayer.harness.cli import completion, output
+from kingslayer.platforms import print_utf8
 from kingslayer.release import VERSION
 from kingslayer.text.printable import one_line
 from kingslayer.text.terminal import say
@@ -103,6 +104,7 @@ def run_command() -> int:
     """Run the command, and return its exit code. Every error becomes a message and a code, never a traceback."""
     from kingslayer.api import errors
 
+    print_utf8()
     try:
         return cli.main(standalone_mode=False) or 0
     except click.ClickException as error:

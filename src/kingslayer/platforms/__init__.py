@@ -6,7 +6,9 @@ These modules look for a feature, and not at `sys.platform`, so that tests can i
 
 from __future__ import annotations
 
+import io
 import os
+import sys
 from collections.abc import Callable
 
 IS_POSIX = hasattr(os, "fork")
@@ -19,6 +21,13 @@ def after_fork(call: Callable[[], object]) -> None:
     """Call a function in each child that this process forks. Windows does not fork."""
     if register := getattr(os, "register_at_fork", None):
         register(after_in_child=call)
+
+
+def print_utf8() -> None:
+    """Let stdout and stderr take any text. In a pipe or a file, Windows would use a code page that has no arrow."""
+    for stream in () if IS_POSIX else (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors)
 
 
 def cpu_count() -> int:

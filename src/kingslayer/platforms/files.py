@@ -100,9 +100,12 @@ def point_link(link: Path, target: Path, spare: Path) -> None:
     if sys.platform == "win32":
         import _winapi
 
-        with suppress(OSError):
+        try:
             link.unlink(missing_ok=True)
             _winapi.CreateJunction(str((link.parent / target).resolve()), str(link))
+        except OSError:
+            with suppress(OSError):
+                link.rmdir()  # the empty folder that was to become the junction
     else:
         spare.symlink_to(target)
         spare.replace(link)

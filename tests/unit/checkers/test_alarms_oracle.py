@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.history.op import ENDED, LOG
+from kingslayer.platforms.signals import SIGKILL
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
 NODES = ("n1", "n2")
@@ -33,7 +34,7 @@ lines = st.fixed_dictionaries(
     }
 )
 effects = st.sampled_from([*STOPPING, DAMAGE, *LETS_EXIT, "pauses", "cuts-links"])
-codes = st.sampled_from([0, 2, 128 + signal.SIGKILL, -signal.SIGABRT, -signal.SIGSEGV, -signal.SIGKILL])
+codes = st.sampled_from([0, 2, 128 + SIGKILL, -signal.SIGABRT, -signal.SIGSEGV, -SIGKILL])
 steps = st.one_of(
     st.tuples(st.just("inject"), st.sets(nodes, min_size=1).map(sorted), effects),
     st.tuples(st.just("heal"), st.integers(0, 2), st.booleans()),
@@ -99,9 +100,9 @@ class Model:
         self._record(ENDED, node, value)
         may_stop = not server.met.isdisjoint((*STOPPING, DAMAGE))
         may_exit = code >= 0 and not effects_on(node, self.active).isdisjoint(LETS_EXIT)
-        is_explained = may_stop or may_exit or blames_machine or code == 128 + signal.SIGKILL or alarm
+        is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or alarm
         fails_unprovoked = code and not self.faults
-        if not is_by_design and code != -signal.SIGKILL and (fails_unprovoked or not is_explained):
+        if not is_by_design and code != -SIGKILL and (fails_unprovoked or not is_explained):
             self.crashes.setdefault(node, value["time_ns"])
         self._restart(node)
 

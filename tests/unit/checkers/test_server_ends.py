@@ -10,6 +10,7 @@ import pytest
 from kingslayer.checkers.every_run.server_ends import ServerEnds, interference
 from kingslayer.history.history import History
 from kingslayer.history.op import END, ENDED, FINAL, LOG, RUN
+from kingslayer.platforms.signals import SIGKILL
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, stall
 from tests.unit.checkers.histories import history as events_of
 
@@ -105,7 +106,7 @@ def test_a_panic_and_its_exit_are_one_anomaly() -> None:
     assert kinds(2, PAUSE, logged, alarm="panic: b") == kinds(2, PAUSE, logged) == CRASH
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize("number", [SIGKILL, signal.SIGTERM])
 def test_a_signal_from_outside_accuses_nobody_and_is_no_pass(number: signal.Signals, wording) -> None:
     """Somebody else killed the server, so the run is an error and not an anomaly."""
     killed = history(-number)
@@ -133,6 +134,4 @@ def loop(
 def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
     """A server may end while it waits for the others, and after damage to its files."""
     assert loop() == ["restart loop"]
-    assert (
-        loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(kind="damage") == loop(0) == loop(-signal.SIGKILL) == []
-    )
+    assert loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(kind="damage") == loop(0) == loop(-SIGKILL) == []
