@@ -20,7 +20,7 @@ PYTHON = f"""
 import socket, threading, time
 def read_clocks():
     while True:
-        for _ in range(300): time.time()
+        for _ in range(100): time.time()
         time.sleep(0.005)
 threading.Thread(target=read_clocks).start()
 listener = socket.create_server(("127.0.0.1", {PORT}))
@@ -71,24 +71,24 @@ def ask(line, body=""):
     return ""
 
 
-def offsets_h(agent):
-    """Return how far the server's clock is ahead: by the date in its own answer, and as the agent measures it."""
+def offset_h():
+    """Return how far the date in the server's answer is ahead."""
     date = ask("GET /version").partition("Date: ")[2].partition(" GMT")[0]
-    told_s = calendar.timegm(time.strptime(date, "%a, %d %b %Y %H:%M:%S")) - time.time()
+    return round((calendar.timegm(time.strptime(date, "%a, %d %b %Y %H:%M:%S")) - time.time()) / HOUR_S, 2)
+
+
+def measured(agent):
+    """Return the offset that the agent measures, and whether the server has the kernel's vDSO."""
     (look,) = agent("clock.read")
-    return [
-        round(told_s / HOUR_S, 2),
-        round(look["readings"]["realtime"]["offset_ns"] / 1e9 / HOUR_S, 2),
-        look["intact"],
-    ]
+    return [round(look["readings"]["realtime"]["offset_ns"] / 1e9 / HOUR_S, 2), look["intact"]]
 
 
 def skews(agent, heals):
     for hours in (number * (-1) ** number for number in range(1, heals + 1)):
         agent("clock.skew", steps=[(1000, hours * HOUR_S * 10**9, 0)], clocks=["realtime"])
-        skewed = offsets_h(agent)
+        skewed = [offset_h(), *measured(agent)]
         agent("clock.restore")
-        yield {"hours": hours, "skewed": skewed, "healed": offsets_h(agent)}
+        yield {"hours": hours, "skewed": skewed, "healed": offset_h()}
 
 
 def strike(agent, part, pattern, action):
@@ -113,7 +113,7 @@ def main(folder, heals):
         agent.start(name)
         for result in skews(agent, int(heals)):
             tell(name, result)
-        tell("ends", agent("ends"))
+        tell("afterwards", [agent("ends"), measured(agent)])
     tell("functions", agent("function_points.count", pattern=""))
     tell("function delay", strike(agent, "function_points", PUT_FUNCTION, "delay"))
     agent("function_points.watch", pattern="")

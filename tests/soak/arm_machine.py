@@ -30,7 +30,7 @@ busybox mount -t devtmpfs dev /dev
 busybox ip link set lo up
 echo 127.0.0.1 localhost > /etc/hosts
 busybox date -s 2030-01-01
-python3.11 /guest.py /node "$@"
+busybox unshare --pid --fork --mount-proc python3.11 /guest.py /node "$@"
 busybox poweroff -f
 """
 

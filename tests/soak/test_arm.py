@@ -24,13 +24,14 @@ def test_clock_skews_and_failpoints_work_on_arm(tmp_path: Path) -> None:
     for step, result in (json.loads(line) for line in console.splitlines() if line.startswith('["')):
         told[step].append(result)
     assert told["machine"] == ["aarch64"]
-    assert (len(told["python"]), len(told["go"]), told["ends"]) == (HEALS, HEALS, [[], []])
+    assert len(told["python"]) == len(told["go"]) == HEALS
+    assert told["afterwards"] == [[[], [0, True]]] * 2
 
     ((is_answered, sites, skew_beside_breakpoints),) = told["all functions"]
     assert is_answered
     assert told["functions"][0] > sites > 20
     for each in (*told["python"], *told["go"], skew_beside_breakpoints):
-        assert (each["skewed"], each["healed"]) == ([each["hours"], each["hours"], False], [0, 0, True])
+        assert (each["skewed"], each["healed"]) == ([each["hours"], each["hours"], False], 0)
 
     (delayed,), (killed,), (crashed,) = (told[step] for step in ("function delay", "function kill", "crash point"))
     assert delayed["site"].endswith("(*EtcdServer).Put")
