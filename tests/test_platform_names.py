@@ -37,6 +37,7 @@ NEED_POSIX = (
     "harness/batch/pool.py",
     "harness/batch/warm.py",
     "harness/subjects/maelstrom/*",
+    "harness/subjects/shared/kind.py",
     "src/kingslayer/platforms/processes.py",
     "team/*",
 )

@@ -16,6 +16,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.kinds import Kind, Launch
 from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.needs import require_posix
 from kingslayer.text.quoting import command_line
 
 _COMMAND: Final = "from kingslayer.harness.cli.main import main; main()"
@@ -56,6 +57,7 @@ def python_arguments(config: RunConfig) -> list[str]:
 
 def _is_own_test(file: Path, here: Path) -> bool:
     """Say whether a file is a test that shares a project with this folder: a folder of the user's, but not the home."""
+    require_posix("repeating a test")
     project = Path(os.path.commonpath([file, here]))
     is_own = project.stat().st_uid == os.getuid() and not project.stat().st_mode & stat.S_IWOTH
     return is_own and not Path.home().is_relative_to(project) and (file.match("test_*.py") or file.match("*_test.py"))
