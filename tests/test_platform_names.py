@@ -25,6 +25,7 @@ NEED_LINUX = (
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
     "clusters/backends/ssh/*",
+    "harness/places/engine/main.py",
     "harness/subjects/jobs/*",
     "harness/subjects/library/fork_server.py",
     "harness/subjects/library/processes.py",
