@@ -66,15 +66,14 @@ def measure(backend, seed, bug):
 
 
 def section():
-    """Return the part of docs/bugs.md about the suite, with the seeds that were measured for all bugs."""
-    found = {(each["backend"], each["seed"], each["bug"]): each["test"] for each in measured()}
-    passes = [each for each in dict.fromkeys(key[:2] for key in found) if all((*each, bug) in found for bug in BUGS)]
+    """Return the part of docs/bugs.md about the suite."""
+    cells = {(each["backend"], each["seed"], each["bug"]): each["test"].partition("[")[2][:-1] for each in measured()}
+    passes = [*dict.fromkeys(key[:2] for key in cells)]
     rows = [["bug", *(f"{backend}, seed {seed}" for backend, seed in passes)], ["---"] * (len(passes) + 1)]
-    rows += ([f"`{bug}`", *(found[*each, bug].partition("[")[2][:-1] or "—" for each in passes)] for bug in BUGS)
-    rows += [
-        [f"**found, of {len(BUGS)}**", *(f"**{sum(bool(found[*each, bug]) for bug in BUGS)}**" for each in passes)]
-    ]
-    return ABOUT + "".join(f"| {' | '.join(row)} |\n" for row in rows if passes)
+    rows += ([f"`{bug}`", *(cells.get((*each, bug), "not measured") or "—" for each in passes)] for bug in BUGS)
+    found = (sum(bool(cells.get((*each, bug))) for bug in BUGS) for each in passes)
+    rows += [[f"**found, of {len(BUGS)}**", *(f"**{count}**" for count in found)]]
+    return ABOUT + "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
 def main(backend="simulated", *seeds):
