@@ -54,6 +54,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
         return _run_workers(file, store, as_json, seconds, flags)
     if seeds is None:
         flags["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
+    if not options.is_typed("workload"):
+        del flags["workload"]  # a scenario has its own default
     chosen, console = config(system, flags), output.Console(as_json=as_json)
     if seeds is None:
         return session.run(chosen, store, console).summary.exit_code

@@ -173,13 +173,22 @@ class ClusterSession:
         return f"no tests in this folder: running {suite.__name__}" if self._shipped else ""
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Show one line for each run."""
-        runs = list(_runs(terminalreporter))
-        if not runs:
+        """Show one line for each run, and one for each scenario that has not looked for its mistake."""
+        runs, unplayed = list(_runs(terminalreporter)), list(_unplayed(terminalreporter))
+        if not (runs or unplayed):
             return
         terminalreporter.section("consistency")
         for run in runs:
             terminalreporter.write_line(run.line(), **{_COLOURS.get(run.verdict, "yellow"): True})
+        for why in unplayed:
+            terminalreporter.write_line(visible(f"SKIPPED  {why}"), yellow=True)
+
+
+def _unplayed(reporter: pytest.TerminalReporter) -> Iterator[str]:
+    """Yield the reasons for which the suite has skipped scenarios."""
+    for report in reporter.stats.get("skipped", ()):
+        if f"::{suite.test_scenario.__name__}[" in report.nodeid and isinstance(report.longrepr, tuple):
+            yield report.longrepr[2].removeprefix("Skipped: ")
 
 
 def _runs(reporter: pytest.TerminalReporter) -> Iterator[RunProperties]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -10,14 +10,21 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import workloads
+from kingslayer.api.errors import Inconclusive
 from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
+from kingslayer.history.causes import Cause
+from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
+_NOT_PLAYED: Final[dict[Cause | None, str]] = {
+    Cause.FAULT_MISSED: "it did not reach {goal}",
+    Cause.TOO_FEW_OPERATIONS: "too few operations succeeded within its short timeouts",
+}
 
 
 def is_shipped(item: pytest.Item) -> bool:
@@ -32,6 +39,17 @@ class RunShipped(RunWorkload):
         config = super()._configure(values)
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
+
+    def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
+        __tracebackhide__ = True
+        try:
+            return super()._run(config, execute, replay)
+        except Inconclusive as error:
+            scenario = scenario_in(config.nemesis)
+            if scenario is None or error.cause not in _NOT_PLAYED:
+                raise
+            why = _NOT_PLAYED[error.cause].format(goal=scenario.facts.reaches)
+            pytest.skip(f"{config.nemesis[0]} has not looked for its mistake: {why}")
 
     def _known(self, result: Result) -> str:
         summary = result.summary

@@ -19,6 +19,7 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.schedule.language import fixed_steps
 from kingslayer.nemesis.schedule.plan import plan, repeated
+from kingslayer.nemesis.targets import MOMENT
 from kingslayer.options.config import Schedule
 from kingslayer.options.limits import RUN_S_MAX
 
@@ -56,9 +57,12 @@ def plan_scenario(
     """
     if len(nodes) < NODES_MIN:
         raise UsageError(f"the scenario {name} needs {NODES_MIN} nodes", "use more nodes")
-    if number := next((at for at, each in enumerate(scenario.faults, 1) if each.when and each.until is None), 0):
-        raise UsageError(f"{name}: [[fault]] {number}: in a scenario, `when` needs `until`", HINT)
-    tables = [_in_seconds(each, nodes, failover_s) for each in scenario.faults]
+    tables = []
+    for number, table in enumerate(scenario.faults, 1):
+        try:
+            tables.append(_in_seconds(table, nodes, failover_s))
+        except UsageError as error:
+            raise UsageError(f"{name}: [[fault]] {number}: {error.message}", error.hint) from None
     episode = partial(fixed_steps, name, tables, nodes, RUN_S_MAX, random)
     return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s), nodes, random)
 
@@ -67,6 +71,8 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
     def seconds(failovers: float | None) -> Any:
         return None if failovers is None else round(failovers * failover_s, 3)
 
+    if table.when and table.until is None:
+        raise UsageError("in a scenario, `when` needs `until`", HINT)
     fields, ranks = family(table.kind).params.__struct_fields__, roles(nodes)
     params: dict[str, Any] = {}
     for key, value in table.params.items():
@@ -75,6 +81,8 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
         elif key in ("nodes", "order") and isinstance(value, list):
             named = [rank for each in value for rank in ranks.get(str(each), [each])]
+            if unknown := [each for each in named if each not in (*nodes, MOMENT)]:
+                raise UsageError(f"there is no role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
             params[key] = named + [each for each in nodes if key == "order" and each not in named]
         else:
             params[key] = value

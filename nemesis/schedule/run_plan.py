@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from difflib import get_close_matches
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
@@ -14,6 +15,7 @@ from kingslayer.api.errors import ImpossibleFault, UsageError
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.points import PointParams
+from kingslayer.nemesis.scenarios import FILES as SCENARIOS
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, plan_scenario
 from kingslayer.nemesis.schedule import file, language
@@ -150,6 +152,9 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
             )
         every = expand([language.ALL], missing)
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
+    for name in (each for each in config.nemesis if each not in FAMILIES):
+        for close in get_close_matches(name, SCENARIOS, 1, 0.8):
+            raise UsageError(f"there is no nemesis {name!r}", f"did you mean the scenario {close}?")
     return _dealt(config, expand(config.nemesis, missing), nodes, style, random)
 
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 from msgspec.structs import replace
 
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from tests.unit.harness.silent import Silent
+from tests.wording import gives
 
 REAL_ONLY = [name for name in scenarios.FILES if "crash-point" in scenarios.shipped(name).families()]
 UNREACHED = """
@@ -95,3 +100,22 @@ def test_a_run_that_did_not_reach_its_goal_is_not_valid(role, new_leaders, cause
     file.write_text(UNREACHED.format(new_leaders, role))
     summary = play(tmp_path, file).summary
     assert (summary.verdict, summary.cause) == ("unknown" if cause else "valid", cause)
+
+
+def test_the_command_takes_the_workload_that_can_see_the_mistake(tmp_path):
+    """Unless another one is asked for. Then it warns."""
+    words = ["run", "coordinator", "--backend=simulated", "--nodes=3", "--nemesis=leases-under-pauses", "--seed=1"]
+    words += ["--time-limit=1", "--rate=50", f"--store={tmp_path}"]
+    plain, other = (
+        subprocess.run([*COMMAND, *words, *more], capture_output=True, text=True) for more in ([], ["--workload=set"])
+    )
+    assert {each.name for each in tmp_path.glob("coordinator-*")} == {"coordinator-1-lease", "coordinator-1-set"}
+    assert [gives(each.stderr, "lease, lock, election") for each in (plain, other)] == [False, True]
+
+
+@pytest.mark.parametrize(("name", "fact"), [("crash-in-rare-write", "crash-point"), ("blackuot", "blackout")])
+def test_a_scenario_that_cannot_be_played_is_refused(name, fact, tmp_path):
+    """With what it lacks, or with the name that was meant."""
+    with pytest.raises(UsageError) as refused:
+        play(tmp_path, name)
+    assert gives(refused.value, name, fact)

@@ -49,26 +49,33 @@ def workloads_of(scenario: Scenario, fitting: Collection[str]) -> list[str]:
     return [name for name in scenario.facts.workloads if name in fitting][: scenario.facts.runs]
 
 
+def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
+    """Return why a scenario cannot be played, even if a user asks for it; empty if it can. See `why_unfit`."""
+    if nodes < NODES_MIN:
+        return f"it needs {NODES_MIN} nodes"
+    if scenario.facts.new_leaders and not isinstance(system, HasStatus):
+        return "it needs the role of each node: [status] in a description, or HasStatus in Python"
+    return next(
+        (f"it needs the fault {name}: {impossible[name]}" for name in scenario.families() if name in impossible), ""
+    )
+
+
 def why_unfit(
     scenario: Scenario, system: System, nodes: int, fitting: Collection[str], impossible: Mapping[str, str]
 ) -> str:
-    """Return what a scenario lacks; empty if it fits.
+    """Return why the suite leaves out a scenario; empty if it fits.
 
     Args:
         scenario, system, nodes: of the run.
         fitting: the workloads that the system can have.
         impossible: the reason for each family of faults that cannot come.
     """
-    if nodes < NODES_MIN:
-        return f"it needs {NODES_MIN} nodes"
+    if why := why_unplayable(scenario, system, nodes, impossible):
+        return why
     if not workloads_of(scenario, fitting):
         return f"it needs the facets of one of the workloads {', '.join(scenario.facts.workloads)}"
-    if scenario.facts.new_leaders and not isinstance(system, HasStatus):
-        return "it needs the role of each node: [status] in a description, or HasStatus in Python"
     info = info_of(system)
     for name in scenario.families():
-        if name in impossible:
-            return f"it needs the fault {name}: {impossible[name]}"
         if info.survives and name not in info.survives:
             return f"it needs the fault {name}, which is not in the system's `survives`"
         if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:

@@ -33,9 +33,11 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, system_of
+from kingslayer.harness.subjects.cluster.scenario import why_unplayable
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
+from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
@@ -159,9 +161,20 @@ class Session:
         """Return the schedule of a run. It tells and raises as `prepare` does."""
         missing = self.left_out(config)
         schedule = plan_run(config, missing)
+        self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
         _tell_faults(config, schedule, missing, observer)
         return schedule
+
+    def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
+        if not (scenario := scenario_in(config.nemesis)):
+            return
+        name, cannot = config.nemesis[0], impossible(config, self.backend, self.system)
+        if why := why_unplayable(scenario, self.system, config.nodes, cannot):
+            raise UsageError(f"the scenario {name} does not fit {self.system.name}: {why}")
+        if config.workload not in scenario.facts.workloads:
+            seeing = ", ".join(scenario.facts.workloads)
+            observer.warn(f"the workload {config.workload} may not see the mistake of {name}; these do: {seeing}")
 
     def parts(self, prepared: Prepared) -> frozenset[str]:
         """Return the parts that the nodes must have for the faults of a run."""

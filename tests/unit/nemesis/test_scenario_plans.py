@@ -61,6 +61,7 @@ def test_times_are_in_failovers():
         ("rest = 0\n", "rest"),
         ('[[fault]]\nkind = "kill"\nwhen = "election"\nlasts = 1\n', "until"),
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nparams = { nodes = ["king"] }\n', "king"),
+        ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nparams = { nodes = ["leader"] }\n', "old-leader"),
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 0\n', "[[fault]] 1"),
         ('[[fault]]\nkind = "flood"\nat = 0\nlasts = 1\n', "flood"),
     ],

@@ -166,7 +166,7 @@ def test_suite_without_a_cluster(pytester: pytest.Pytester) -> None:
 
 def test_suite_plays_the_scenarios_that_fit(pytester: pytest.Pytester) -> None:
     """It says what the others need, and plays none if the faults are chosen."""
-    options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1", "-rs", "-k", "wakes-alone or blackout")
+    options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1", "-k", "wakes-alone or blackout")
     result = pytester.runpytest(*options)
     result.assert_outcomes(passed=1, skipped=1, deselected=result.parseoutcomes()["deselected"])
     result.stdout.fnmatch_lines(["VALID *leader-wakes-alone-register*", "SKIPPED *blackout*power*"])
