@@ -25,11 +25,6 @@ class Rate(NamedTuple):
         return Rate(self.hits + other.hits, self.tries + other.tries)
 
     @property
-    def estimate(self) -> float:
-        """The probability of a hit, by Laplace's rule of succession. It is never 0 or 1."""
-        return (self.hits + 1) / (self.tries + 2)
-
-    @property
     def cautious(self) -> float:
         """The share of hits after two more misses. So a few lucky tries do not count for much."""
         return self.hits / (self.tries + 2)

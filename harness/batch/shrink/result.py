@@ -18,6 +18,8 @@ MISS_MAX: Final = 0.07
 MISS: Final = 0.01
 TEST_S: Final = 72.0
 """Within this time, a test aims at MISS, and at a rate that is lower than the estimate."""
+UNKNOWN: Final = 0.5
+"""Stands in for the rate if a signal came before the anomaly did."""
 RUN_S_MAX: Final = 300.0
 """More episodes are spread over several runs."""
 NEW_RUNS_MIN: Final = 4
@@ -40,15 +42,15 @@ def sized(case: Case, tally: Tally) -> Sized:
     rate = tally.tries if in_one_run else tally.runs
     once = Case(case.config, case.steps)
     room = int((TEST_S - FIRST_S) / case.try_s if in_one_run else TEST_S / once.try_s)
-    ample = tries_needed(rate.low, MISS) if rate.hits else 1
-    tries = runs = max(tries_needed(rate.estimate, MISS_MAX), min(ample, room))
+    chance, low = (rate.cautious, rate.low) if rate.hits else (UNKNOWN, UNKNOWN)
+    tries = runs = max(tries_needed(chance, MISS_MAX), min(tries_needed(low, MISS), room))
     if in_one_run:
         runs = math.ceil(tries * case.try_s / RUN_S_MAX)
         case = case.times(max(case.tries, math.ceil(tries / runs)))
         tries = runs * case.tries
     if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
         case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
-    return Sized(case, runs, (1 - rate.estimate) ** tries)
+    return Sized(case, runs, (1 - chance) ** tries)
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:
