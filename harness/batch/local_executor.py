@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -43,11 +43,11 @@ class LocalExecutor:
 
     Args:
         store: keeps the runs; None keeps nothing.
-        jobs: number of runs at a time.
+        jobs: number of runs at a time, or a function that returns the present number.
         shows_progress: children write their progress to stderr.
     """
 
-    def __init__(self, store: Path | None, jobs: int, *, shows_progress: bool = False) -> None:
+    def __init__(self, store: Path | None, jobs: int | Callable[[], int], *, shows_progress: bool = False) -> None:
         self.is_stopped = False
         self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
         self._busy: set[subprocess.Popen[bytes]] = set()
@@ -55,7 +55,7 @@ class LocalExecutor:
 
     def slots(self) -> int:
         """Return the number of jobs."""
-        return self._jobs
+        return self._jobs() if callable(self._jobs) else self._jobs
 
     def run(self, config: RunConfig) -> Outcome | None:
         """Do a run within its outer time limit."""

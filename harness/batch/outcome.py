@@ -63,12 +63,18 @@ class Outcome(msgspec.Struct, frozen=True):
         system, workload, faults = combination(self.config, self.variant)
         return system, workload, self.faults or faults
 
+    def why(self) -> str:
+        """Return its first anomaly, or why it could not be judged; empty if it is valid."""
+        summary = self.summary
+        if summary.anomalies:
+            return summary.anomalies[0].summary
+        return summary.error or ("; ".join(summary.reasons) if summary.verdict == "unknown" else "")
+
     def line(self) -> str:
         """Return one line that says how the run ended."""
         summary = self.summary
         what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
-        why = summary.anomalies[0].summary if summary.anomalies else summary.error
-        return f"{what}: {why}" if why else what
+        return f"{what}: {why}" if (why := self.why()) else what
 
 
 def latest_files(store: Path) -> dict[str, bytes]:

@@ -19,13 +19,15 @@ class Place(NamedTuple):
     jobs: int
     scheduler: str = ""
 
-    def pool(self, store: Path | None, tell: Callable[[str], None]) -> Pool:
-        """Return a pool that puts its runs into a store; None keeps nothing.
+    def pool(self, store: Path | None, tell: Callable[[str], None], slots: Callable[[], int] | None = None) -> Pool:
+        """Return a pool that puts its runs into a store; None keeps nothing. On this machine, `slots` replaces `jobs`.
 
         Raises:
             HarnessError: the scheduler cannot be used.
         """
-        return Pool(DaskExecutor(store, self.scheduler, tell) if self.scheduler else LocalExecutor(store, self.jobs))
+        if self.scheduler:
+            return Pool(DaskExecutor(store, self.scheduler, tell))
+        return Pool(LocalExecutor(store, slots or self.jobs))
 
     @contextmanager
     def checking(self) -> Iterator[None]:

@@ -68,8 +68,8 @@ def triage(folder: Path, yes: bool) -> None:
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(f"{folder} has no results of a night: {error}", "give one like store/latest-night") from None
     path = (folder / results.known_file).resolve()
-    known = {each.key for each in read_known(path)}
-    new = [each for each in results.new if each.key not in known]
+    known = [(each.key, each.signature) for each in read_known(path)]
+    new = [each for each in results.new if (each.key, each.signature) not in known]
     for each in new:
         say(f"\n{each.title} ({each.hits} of {each.runs})\n  {each.example}\n  {each.store}/report.html")
         if yes or click.confirm("Is it known from now on?"):

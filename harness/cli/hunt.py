@@ -11,16 +11,22 @@ from kingslayer.harness.cli import options
 from kingslayer.harness.cli.completion import complete
 from kingslayer.options.config import OPTIONS
 from kingslayer.options.option import split_names
+from kingslayer.text import progress
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 
 @click.command("hunt")
 @click.argument("system", required=False, shell_complete=complete)
-@options.budget("Approximate time budget for the hunt.", "1h")
+@options.budget("Time limit of the hunt, with its shrinking.", "1h")
 @click.option("--workload", default="", metavar="NAMES", shell_complete=complete, help="Use only these workloads.")
 @click.option(
-    "--nemesis", "--faults", default="", metavar="FAULTS", shell_complete=complete, help="Use only these faults."
+    "--nemesis",
+    "--faults",
+    default="",
+    metavar="FAULTS",
+    shell_complete=complete,
+    help="Use only these faults and scenarios.",
 )
 @options.of_run(
     without=("workload", "nemesis", "schedule"),
@@ -40,7 +46,7 @@ from kingslayer.text.terminal import say
     type=click.Path(dir_okay=False, path_type=Path),
     help="File of known findings, which get no test and do not fail the hunt.",
 )
-@options.jobs("one for each CPU")
+@options.jobs("as many as the machine bears")
 @options.SCHEDULER
 @options.STORE
 @options.AS_JSON
@@ -65,14 +71,15 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
         system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
     )
     place, tell = Place(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
-    results = run.run_hunt(chosen, seconds, store, tell, place=place, to=flags["to"], known_file=flags["known"])
+    with progress.shown():
+        results = run.run_hunt(chosen, seconds, store, tell, place=place, to=flags["to"], known_file=flags["known"])
     if as_json:
         say(msgspec.json.encode(results).decode())
         return results.exit_code
     say(f"\n{formats.text(results)}")
     for each in results.tried:
         test = f"test: {each.test}" if each.test else f"no test; the run is {each.store}"
-        say("\n  ".join((", ".join(each.kinds), *each.rates, test)) + "\n")
+        say("\n  ".join((each.title, *each.rates, test)) + "\n")
     say(f"results: {store / journal.LATEST / formats.HTML}")
     if results.new:
         say(f"to mark findings as known: kingslayer triage {command_line([store / journal.LATEST])}")

@@ -1,83 +1,111 @@
-"""Sorts the findings of a hunt: which are published, and which need a test of their own."""
+"""Groups the new findings of a hunt by their causes. Pure functions.
+
+A server's alarm is told apart by its message and its place. Any other anomaly is told apart by its kind at first, and
+then by the faults that are left after shrinking: a run that had not these faults before the anomaly has another cause.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
-from kingslayer.api.errors import HistoryError
-from kingslayer.harness.batch.night.known import Known
-from kingslayer.harness.batch.night.published import explanation, has_entries
-from kingslayer.harness.batch.night.results import keys_of
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.run.store import RunFolder
+import msgspec
+
+from kingslayer.harness.batch.night.identity import Identity
+from kingslayer.harness.batch.night.sightings import Sighting
 
 
 class Group(NamedTuple):
-    """New findings that probably have one cause: the `others` appeared only in runs that have the first `kind`.
+    """New findings that probably have one cause: the kinds in `others` appeared only in runs that have the `identity`.
 
     Attributes:
         store: the folder of the smallest such run.
     """
 
-    kind: str
+    identity: Identity
     others: tuple[str, ...]
     store: str
 
 
-class Findings:
-    """The anomalies of the runs so far.
+class Tried(msgspec.Struct, frozen=True, kw_only=True):
+    """A group after its shrinking.
 
-    Args:
-        known: the findings in the user's file.
+    Attributes:
+        kinds: of its anomalies. The test is for the first one.
+        message, place: of the first one; see Identity.
+        faults: the families that were left. Empty if none was, or if that is not known.
+        store: the folder of the run that was repeated.
+        rates: sentences that say how often the anomaly came again, or why that is unknown.
+        test: the file of the regression test; "" if there is none.
     """
 
-    def __init__(self, known: Sequence[Known]) -> None:
-        self._known = {each.key: each for each in known}
-        self._published: dict[tuple[str, str, str], Known] = {}
-        self._unexplained: dict[str, list[Outcome]] = defaultdict(list)
+    kinds: tuple[str, ...]
+    message: str = ""
+    place: str = ""
+    faults: tuple[str, ...] = ()
+    store: str
+    rates: tuple[str, ...]
+    test: str = ""
 
-    def add(self, outcome: Outcome) -> None:
-        """Note the anomalies of a run."""
-        notes = _notes(outcome)
-        for key in keys_of(outcome):
-            if note := notes.get(kind := key[2]):
-                self._published.setdefault(key, Known(*key, note))
-            elif key not in self._known:
-                self._unexplained[kind].append(outcome)
+    @classmethod
+    def of(cls, group: Group, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:
+        """Return the result for a group."""
+        kind, message, place = group.identity
+        found = cls(kinds=(kind, *group.others), store=group.store, rates=(*rates,), test=test, faults=(*faults,))
+        return msgspec.structs.replace(found, message=message, place=place)
 
-    def known(self) -> list[Known]:
-        """Return the findings of the user's file, and those of which every anomaly fits a published one."""
-        published = {key: each for key, each in self._published.items() if each.kind not in self._unexplained}
-        return [*(published | self._known).values()]
+    @property
+    def identity(self) -> Identity:
+        """Of its first anomaly."""
+        return Identity(self.kinds[0], self.message, self.place)
 
-    def groups(self) -> list[Group]:
-        """Return the new findings in groups, the most frequent first."""
-        seeds = {kind: {each.config.seed for each in runs} for kind, runs in self._unexplained.items()}
-        members: dict[str, list[str]] = {}
-        for kind in sorted(seeds, key=lambda kind: -len(seeds[kind])):
-            members.setdefault(next((first for first in members if seeds[kind] <= seeds[first]), kind), []).append(kind)
-        return [
-            Group(kind, tuple(others), min(self._unexplained[kind], key=_size).summary.store or "")
-            for kind, *others in members.values()
-        ]
+    @property
+    def title(self) -> str:
+        """Such as "stale read after pause, with lost update"."""
+        after = f" after {' and '.join(self.faults)}" if self.faults else ""
+        return f"{self.identity}{after}" + (f", with {', '.join(self.kinds[1:])}" if self.kinds[1:] else "")
 
 
-def _size(outcome: Outcome) -> tuple[bool, int, float]:
-    summary = outcome.summary
-    return summary.interrupted, len({each.kind for each in summary.faults}), outcome.config.time_limit_s
+def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:
+    """Return the new findings that nothing in `tried` explains, the most frequent first."""
+    left = [each for each in sightings if not each.is_known]
+    for one in tried:
+        left = _unexplained(left, one)
+    seen: dict[Identity, list[Sighting]] = defaultdict(list)
+    for each in left:
+        seen[each.identity].append(each)
+    seeds = {identity: {each.outcome.config.seed for each in same} for identity, same in seen.items()}
+    others: dict[Identity, list[str]] = {}
+    for identity in sorted(seeds, key=lambda each: (-len(seeds[each]), not each.message)):
+        first = next((each for each in others if seeds[identity] <= seeds[each]), None)
+        if first is None or identity.message:
+            others[identity] = []
+        else:
+            others[first].append(identity.kind)
+    return [
+        Group(each, (*kinds,), min(seen[each], key=_size).outcome.summary.store or "") for each, kinds in others.items()
+    ]
 
 
-def _notes(outcome: Outcome) -> dict[str, str]:
-    """Return the note for each kind of a run's anomalies; "" if one of that kind fits nothing that is published."""
-    config, summary, notes = outcome.config, outcome.summary, dict[str, str]()
-    if summary.anomalies and summary.store and has_entries(config):
-        with suppress(HistoryError):  # the user has removed the run
-            history = RunFolder(Path(summary.store)).history()
-            for anomaly in summary.anomalies:
-                if notes.get(anomaly.kind) != "":
-                    notes[anomaly.kind] = explanation(anomaly, config, history)
-    return notes
+def _unexplained(sightings: Sequence[Sighting], tried: Tried) -> list[Sighting]:
+    same = [each for each in sightings if each.identity.matches(tried.identity)]
+    seeds = {
+        each.outcome.config.seed
+        for each in same
+        if tried.message or {*tried.faults} <= each.tags or each.outcome.summary.store == tried.store
+    }
+    return [
+        each
+        for each in sightings
+        if each.outcome.config.seed not in seeds
+        or not (each.identity.matches(tried.identity) or each.identity in map(Identity, tried.kinds[1:]))
+    ]
+
+
+def _size(sighting: Sighting) -> tuple[bool, bool, int, int, float]:
+    """A run is hard to shrink if another anomaly of this kind came first, or if it has many families or nodes."""
+    config, summary = sighting.outcome.config, sighting.outcome.summary
+    first = next(each for each in summary.anomalies if each.kind == sighting.anomaly.kind)
+    families = len({each.kind for each in summary.faults})
+    return first is not sighting.anomaly, summary.interrupted, families, config.nodes, config.time_limit_s

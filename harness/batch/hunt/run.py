@@ -4,49 +4,42 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from statistics import median
 from typing import Final
 
 import msgspec
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.hunt.findings import Findings, Group
+from kingslayer.harness.batch.hunt.findings import Group, Tried, groups
+from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
-from kingslayer.harness.batch.night.known import read_known
+from kingslayer.harness.batch.night.known import Known, read_known
 from kingslayer.harness.batch.night.results import Results, is_judged
 from kingslayer.harness.batch.night.run import results_of
+from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.kinds import is_simulated
+from kingslayer.options.limits import cut
 from kingslayer.options.settings_files import read_json
-from kingslayer.platforms import cpu_count
+from kingslayer.reports.words import amount
+from kingslayer.text import progress
+from kingslayer.text.quoting import command_line
 
-SHRINK_SHARE: Final = 0.15
+SHRINK_SHARE: Final = 0.25
 SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
 """Each group of findings gets that share of the time for shrinking, all of them together at most half."""
 TRIED: Final = "tried.json"
-
-
-class Tried(msgspec.Struct, frozen=True, kw_only=True):
-    """A group of new findings after its confirmation.
-
-    Attributes:
-        kinds: of its anomalies. The test is for the first one.
-        store: the folder of the run that was repeated.
-        rates: sentences that say how often the anomaly came again, or why that is unknown.
-        test: the file of the regression test; "" if there is none.
-    """
-
-    kinds: tuple[str, ...]
-    store: str
-    rates: tuple[str, ...]
-    test: str = ""
+WHY_CHARS_MAX: Final = 200
 
 
 class HuntResults(Results, frozen=True, kw_only=True):
@@ -69,7 +62,7 @@ def run_hunt(
         seconds: how long it should take, with the time before an interruption.
         store: the folder that keeps the runs that were not valid.
         tell: receives the progress.
-        place: does the runs. Without `jobs`, there is one for each processor.
+        place: does the runs. Without `jobs`, there are as many as this machine bears.
         to: the folder for the regression tests.
         known_file: has the findings that need no test.
 
@@ -77,50 +70,100 @@ def run_hunt(
         UsageError: a name, an option or a file is wrong.
         ClusterError: no run works, the scheduler has gone away, or the store cannot be written.
     """
-    findings, chooser = Findings(read_known(known_file, tell)), Chooser(hunt, place)
+    known, chooser = read_known(known_file, tell), Chooser(hunt, place)
     _require_writable(to)
-    place = place._replace(jobs=place.jobs or cpu_count())
-    for title, names in (
-        ("workloads", chooser.workloads),
-        ("scenarios", chooser.scenarios),
-        ("faults", chooser.families),
-    ):
+    _tell_choices(chooser, tell)
+    with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6))) as journal:
+        tell(journal.greeting())
+        state, is_finished = _Hunting(journal, seconds, known, place, tell), False
+        try:
+            is_finished = state.search(chooser, store) and state.shrink(to)
+        finally:
+            results = state.results(known_file, is_finished)
+            formats.write(journal.folder, results, journal.outcomes)
+        if is_finished:
+            journal.finish()
+    return results
+
+
+def _tell_choices(chooser: Chooser, tell: Callable[[str], None]) -> None:
+    for title, names in {
+        "workloads": chooser.workloads,
+        "scenarios": chooser.scenarios,
+        "faults": chooser.families,
+    }.items():
         if names:
             tell(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):
         tell(f"  no {', '.join(name for name, each in chooser.left_out.items() if each == why)}: {why}")
 
-    def shrink_s() -> float:
-        return min(SHRINK_S_MAX, seconds * min(SHRINK_SHARE, SHRINK_SHARE_MAX / max(1, len(findings.groups()))))
 
-    def is_over() -> bool:
-        return bool(tried) or journal.now_s() >= seconds - shrink_s() * len(findings.groups())
+class _Hunting:
+    """What a hunt has found, and how it spends the rest of its time. The arguments are those of `run_hunt`."""
 
-    with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6))) as journal:
-        tell(journal.greeting())
-        tried = read_json(journal.folder / TRIED, _File).tried if (journal.folder / TRIED).exists() else []
-        is_finished = False
-        for outcome in journal.outcomes:
-            findings.add(outcome)
-        try:
-            with place.pool(store, tell) as pool:
-                for outcome in search(chooser, pool, journal, is_over, tell):
-                    findings.add(outcome)
-                    tell(f"{len(journal.outcomes)}  {outcome.line()}")
-                is_stopped = pool.is_stopped
-            for group in () if is_stopped else findings.groups():
-                if not any(each.kinds[0] == group.kind for each in tried):
-                    if is_stopped := (one := _try(group, shrink_s(), to, place, tell)) is None:
-                        break
-                    tried.append(one)
-                    RunFolder(journal.folder).write_json(TRIED, _File(tried))
-            is_finished = not is_stopped
-        finally:
-            results = _results(journal, findings, known_file, tried, is_finished)
-            formats.write(journal.folder, results, journal.outcomes)
-        if is_finished:
-            journal.finish()
-    return results
+    def __init__(
+        self, journal: Journal, seconds: float, known: Sequence[Known], place: Place, tell: Callable[[str], None]
+    ) -> None:
+        self._journal, self._seconds, self._known, self._place, self._tell = journal, seconds, known, place, tell
+        self._sightings = [one for each in journal.outcomes for one in sightings_of(each, known, with_published=True)]
+        self._tried = read_json(journal.folder / TRIED, _File).tried if (journal.folder / TRIED).exists() else []
+        self._share_s = min(SHRINK_S_MAX, SHRINK_SHARE * seconds)
+
+    def _left_s(self) -> float:
+        return self._seconds - self._journal.now_s()
+
+    def _is_search_over(self) -> bool:
+        """Say whether a usual run would end too late, or in the time for shrinking."""
+        kept_s = min(SHRINK_SHARE_MAX * self._seconds, self._share_s * len(groups(self._sightings)))
+        run_s = median([each.seconds for each in self._journal.outcomes[-20:]] or [0])
+        return bool(self._tried) or self._left_s() <= kept_s + run_s
+
+    def search(self, chooser: Chooser, store: Path) -> bool:
+        """Do runs until the time for shrinking has come. Return False if a signal came."""
+        journal, place = self._journal, self._place._replace(jobs=self._place.jobs or cpus())
+        is_free = not (self._place.jobs or place.scheduler or is_simulated(chooser.base))
+        room = Headroom(place.jobs) if is_free else None
+        with place.pool(store, self._tell, room and room.slots) as pool:
+            progress.begin("hunting")
+            for outcome in search(chooser, pool, journal, self._is_search_over, self._tell, room and room.stalled):
+                seen = sightings_of(outcome, self._known, with_published=True)
+                self._sightings += seen
+                self._tell(f"{len(journal.outcomes)}  {_line(outcome, seen)}")
+            self._place = place._replace(jobs=room.jobs) if room else place
+            return not pool.is_stopped
+
+    def shrink(self, to: Path) -> bool:
+        """Shrink one run of each group, as long as there is time. Return False if a signal came."""
+        while left := groups(self._sightings, self._tried):
+            left_s = self._left_s()
+            if left_s <= 0 and self._tried:
+                later = f"The time was over. To get a test: kingslayer shrink {command_line([left[0].store])}"
+                self._tried.append(Tried.of(left[0], [later]))
+                continue
+            seconds = min(SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0.001))
+            if (one := _try(left[0], seconds, to, self._place, self._tell)) is None:
+                return False
+            self._tried.append(one)
+            RunFolder(self._journal.folder).write_json(TRIED, _File(self._tried))
+        return True
+
+    def results(self, known_file: Path, is_finished: bool) -> HuntResults:
+        """A row of a hunt has few runs, and odd settings cause errors. So only all runs together must be evidence."""
+        outcomes = self._journal.outcomes
+        results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
+        if 2 * (judged := sum(map(is_judged, outcomes))) <= len(outcomes) - bool(outcomes) and is_finished:
+            system = outcomes[0].combination[0] if outcomes else "-"
+            results = replace(results, untested=[f"{system} in only {judged} of {amount(len(outcomes), 'run')}"])
+        return HuntResults(**asdict(results), tried=self._tried)
+
+
+def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
+    """Return one line that says what a run was, and how it ended."""
+    config, summary = outcome.config, outcome.summary
+    faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
+    what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
+    found = dict.fromkeys(f"{each.identity}{' (known)' * each.is_known}" for each in seen)
+    return f"{what}, {summary.ops.ok:,} ok: {cut(', '.join(found) or outcome.why(), WHY_CHARS_MAX)}".removesuffix(": ")
 
 
 def _require_writable(folder: Path) -> None:
@@ -132,22 +175,11 @@ def _require_writable(folder: Path) -> None:
 
 def _try(group: Group, seconds: float, to: Path, place: Place, tell: Callable[[str], None]) -> Tried | None:
     """Repeat and shrink the run of a group, and write its test. Return None if a signal came."""
-    kinds = (group.kind, *group.others)
     try:
-        found = shrink(Path(group.store), to, tell, kind=group.kind, minutes=seconds / 60, **place._asdict())
+        found = shrink(Path(group.store), to, tell, kind=group.identity.kind, minutes=seconds / 60, **place._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests
-        return Tried(kinds=kinds, store=group.store, rates=(f"It could not be repeated: {error.message}",))
+        return Tried.of(group, [f"It could not be repeated: {error.message}"])
     if found.is_stopped:
         tell(f"the test for the smallest run so far: {found.test}")
         return None
-    return Tried(kinds=kinds, store=group.store, rates=tuple(found.rates), test=str(found.test or ""))
-
-
-def _results(
-    journal: Journal, findings: Findings, known_file: Path, tried: list[Tried], is_finished: bool
-) -> HuntResults:
-    """A row of a hunt has few runs, and odd settings cause errors. So only all runs together must be evidence."""
-    outcomes = journal.outcomes
-    has_evidence = 2 * sum(map(is_judged, outcomes)) >= len(outcomes)
-    due = () if has_evidence else {each.combination for each in outcomes}
-    return HuntResults(**asdict(results_of(journal, due, findings.known(), known_file, is_finished)), tried=tried)
+    return Tried.of(group, found.rates, str(found.test or ""))

@@ -5,15 +5,20 @@ from __future__ import annotations
 import itertools
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from kingslayer.api.errors import HistoryError
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser
 from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.history.causes import Cause
+from kingslayer.history.stalls import stalls
 from kingslayer.options.config import RunConfig
 
 
@@ -23,12 +28,14 @@ def search(
     journal: Journal,
     is_over: Callable[[], bool],
     tell: Callable[[str], None] = lambda text: None,
+    stalled: Callable[[], None] | None = None,
 ) -> Iterator[Outcome]:
     """Do the runs that the journal lacks, and yield each outcome when it is in the journal.
 
-    No run but the first begins after `is_over` has said so.
-    The folders of valid runs are removed: an hour would fill the disk.
+    No run begins after `is_over` has said so, unless the journal is still empty and no run is going on.
+    The folders of runs that are valid or only missed their faults are removed: an hour would fill the disk.
     A run that only shows a family to be impossible is no result: `tell` gets the reason.
+    `stalled` is called for each run that had a stall.
 
     Raises:
         ClusterError: the first runs were all errors.
@@ -38,19 +45,30 @@ def search(
     mains: dict[int, str] = {}
 
     def configs() -> Iterator[RunConfig]:
-        for number in itertools.takewhile(lambda number: not (number and is_over()), itertools.count()):
+        for number in itertools.count():
+            if (journal.outcomes or mains) and is_over():
+                return
             if journal.seed + number not in done:
                 config, mains[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
                 yield config
 
     def accept(outcome: Outcome) -> Outcome | None:
+        outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
         if chooser.learn(outcome):
             tell("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
-        outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
-        return _without_files(outcome) if outcome.summary.verdict == "valid" else outcome
+        if stalled and _had_stall(outcome):
+            stalled()
+        says_nothing = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
+        return _without_files(outcome) if says_nothing and not outcome.summary.anomalies else outcome
 
     return drive(pool, configs(), journal, accept=accept, is_search=True)
+
+
+def _had_stall(outcome: Outcome) -> bool:
+    with suppress(HistoryError):  # a run that did not boot has no history
+        return bool(outcome.summary.store and stalls(RunFolder(Path(outcome.summary.store)).history()))
+    return False
 
 
 def _without_files(outcome: Outcome) -> Outcome:

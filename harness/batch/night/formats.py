@@ -9,7 +9,7 @@ from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night.results import Results, is_judged, keys_of
+from kingslayer.harness.batch.night.results import Results, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
@@ -56,6 +56,7 @@ def text(results: Results, items_max: int | None = None) -> str:
 def _lines(results: Results, items_max: int | None) -> list[str]:
     sorts = {
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
+        "not judged": results.unjudged,
         "too few runs could be judged": results.untested,
         "known, but absent": [f"{each.title}, in {amount(each.runs, 'run')}" for each in results.absent],
         "known": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}" for each in results.known],
@@ -70,9 +71,9 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
 
 def _state(results: Results, outcome: Outcome) -> str:
     """Return the verdict of a run, with "new" or "known" in place of "invalid"."""
-    if not (keys := keys_of(outcome)):
+    if not outcome.summary.anomalies:
         return outcome.summary.verdict
-    return "new" if any(each.key in keys for each in results.new) else "known"
+    return "new" if any((outcome.summary.store or "") in each.stores for each in results.new) else "known"
 
 
 def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
@@ -86,8 +87,7 @@ def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
     for number, (state, each) in enumerate(states):
         summary = each.summary
         verdict = state if state == summary.verdict else f"{summary.verdict} ({state})"
-        why = summary.anomalies[0].summary if summary.anomalies else summary.error or ""
-        row = f"| {' | '.join(map(_literal, (verdict, *each.combination, str(each.config.seed), cut(why))))} |"
+        row = f"| {' | '.join(map(_literal, (verdict, *each.combination, str(each.config.seed), cut(each.why()))))} |"
         if (room := room - len(row.encode()) - 1) < 0:
             lines += ["", f"{amount(len(states) - number, 'more run')}: see {HTML}."]
             break

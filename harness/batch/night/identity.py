@@ -13,6 +13,8 @@ MESSAGE_CHARS_MAX: Final = 120
 _OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
 _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
 """Quoted names, and words with digits: times, addresses, indexes, and the names of nodes."""
+_SPECIAL: Final = re.compile(r"[\\.^$*+?{}\[\]|()]")
+"""In a regular expression. `re.escape` would also put a backslash before each space, which is hard to read."""
 _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
 
 
@@ -31,6 +33,10 @@ class Identity(NamedTuple):
     def matches(self, other: Identity) -> bool:
         """Say whether both may be the same anomaly. What one of them does not know is no difference."""
         return all(mine == theirs or not (mine and theirs) for mine, theirs in zip(self, other, strict=True))
+
+    def pattern(self) -> str:
+        """Return a regular expression that is found in each line with this message."""
+        return ".*".join(_SPECIAL.sub(r"\\\g<0>", part) for part in self.message.strip("# ").split("#"))
 
     def __str__(self) -> str:
         """Return words such as "panic in backend.(*backend).defrag"."""

@@ -2,39 +2,56 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.format_version import FORMAT
 from kingslayer.harness.batch.night.plan import read_toml
+from kingslayer.harness.batch.night.signatures import Signature
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
 from kingslayer.text.quoting import toml_string
 from kingslayer.text.text_files import read_text
 
+_OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
+
 
 class Known(msgspec.Struct, frozen=True):
-    """A kind of anomaly in one version of a system. `note` and `replay` are for people."""
+    """A kind of anomaly in one version of a system. `note` and `replay` are for people.
+
+    The other attributes narrow it to one cause; signatures.Signature describes them.
+    """
 
     system: str
     version: str
     kind: str
     note: str = ""
     replay: str = ""
+    place: str = ""
+    logged: str = ""
+    after: tuple[str, ...] = ()
+    workloads: tuple[str, ...] = ()
+    options: dict[str, str] = {}
 
     @property
     def key(self) -> tuple[str, str, str]:
-        """What it is recognised by."""
+        """Its system, version and kind."""
         return self.system, self.version, self.kind
+
+    @property
+    def signature(self) -> Signature:
+        """What an anomaly with its key must look like."""
+        return Signature(**{name: getattr(self, name) for name in _OF_SIGNATURE})
 
     @property
     def title(self) -> str:
         """Such as "etcd 3.5.1: missed change"."""
-        return f"{self.system} {self.version}: {self.kind}"
+        return f"{self.system} {self.version}: {self.kind}" + (f" in {self.place}" if self.place else "")
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True):
@@ -58,6 +75,13 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
     keys = {key for table in read_toml(path, dict[str, Any]).get("finding", ()) for key in table}
     if unknown := sorted(keys - {*Known.__struct_fields__}):
         warn(f"{path}: these keys are misspelt or newer than this kingslayer, and ignored: {cut(', '.join(unknown))}")
+    for number, each in enumerate(findings, 1):
+        for pattern in (each.logged, *each.after, *each.options.values()):
+            try:
+                re.compile(pattern)
+            except (re.error, RecursionError, OverflowError) as error:
+                what = f"{path}: [[finding]] {number}: {cut(repr(pattern))} is not a regular expression: {error}"
+                raise UsageError(what, "put a backslash before characters such as ( and [") from None
     return findings
 
 
@@ -69,10 +93,17 @@ def add_known(path: Path, known: Known) -> None:
         ClusterError: it cannot be written.
     """
     before = read_text(path, "") if path.exists() else f"# These findings do not fail a night.\nformat = {FORMAT}\n"
-    fields = (f"{name} = {toml_string(getattr(known, name))}\n" for name in Known.__struct_fields__)
+    values = {name: getattr(known, name) for name in Known.__struct_fields__}
+    fields = (f"{name} = {_toml(value)}\n" for name, value in values.items() if value or name not in _OF_SIGNATURE)
     text = f"{before}\n[[finding]]\n{''.join(fields)}"
     try:
         msgspec.toml.decode(text)
     except msgspec.DecodeError:
         raise UsageError(f"no finding can be added to {path}", "write each finding as a table [[finding]]") from None
     RunFolder(path.resolve().parent).write(path.resolve().name, text)
+
+
+def _toml(value: str | tuple[str, ...] | dict[str, str]) -> str:
+    if isinstance(value, dict):
+        return f"{{ {', '.join(f'{toml_string(name)} = {toml_string(each)}' for name, each in value.items())} }}"
+    return toml_string(value) if isinstance(value, str) else f"[{', '.join(map(toml_string, value))}]"

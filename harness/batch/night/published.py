@@ -37,11 +37,6 @@ def _of(config: RunConfig) -> list[Published]:
     return [each for each in published() if each.system == config.system and release in (each.versions or (release,))]
 
 
-def has_entries(config: RunConfig) -> bool:
-    """Say whether anything is published about a run's system."""
-    return bool(_of(config))
-
-
 def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
     """Return the note of the entry that fits an anomaly; "" if there is none."""
     entries = (each for each in _of(config) if each.kinds or anomaly.kind not in _CRASHES)

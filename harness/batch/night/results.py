@@ -4,27 +4,36 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.night.known import Known
+from kingslayer.harness.batch.night.sightings import Sighting
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.options.limits import cut
+from kingslayer.reports.words import amount
+
+WHY_CHARS_MAX: Final = 300
 
 
 class Finding(Known, frozen=True, kw_only=True):
-    """A kind of anomaly in one version of a system, during one night.
+    """A kind of anomaly in one version of a system, during one night. Each alarm of a server is a finding of its own.
 
     Attributes:
         hits: the number of runs that had it.
         runs: the number of judged runs in the rows that had it; if there are none, of this version.
         example, store: the sentence and the folder of the first hit. `replay` is its command.
+        stores: the folders of all hits.
     """
 
     hits: int = 0
     runs: int
     example: str = ""
     store: str = ""
+    stores: tuple[str, ...] = ()
 
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +46,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         new, known: the findings that it lacks, and those that it has.
         absent: the known findings that did not appear, although their versions were tested.
         untested: the rows that had no run, or of whose runs most could not be judged.
+        unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         rows: of the table.
     """
 
@@ -48,6 +58,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     known: list[Finding]
     absent: list[Finding]
     untested: list[str]
+    unjudged: list[str] = []
     rows: list[campaign.Row]
 
     @property
@@ -56,44 +67,48 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         return 1 if self.new else 130 if not self.is_finished else 4 if self.untested else 0
 
 
-def keys_of(outcome: Outcome) -> list[tuple[str, str, str]]:
-    """Return system, version and kind of a run's anomalies, each once."""
-    config = outcome.config
-    return [*dict.fromkeys((config.system, config.version, each.kind) for each in outcome.summary.anomalies)]
-
-
 def is_judged(outcome: Outcome) -> bool:
     """Say whether a run is evidence for anything."""
     return outcome.summary.verdict in ("valid", "invalid")
 
 
+def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:
+    """Return a sentence for each cause that kept runs from being judged, the most frequent first."""
+    by_cause = defaultdict(list)
+    for outcome in outcomes:
+        if not is_judged(outcome):
+            by_cause[outcome.summary.cause or outcome.summary.verdict].append(outcome)
+    return [
+        f"{amount(len(runs), 'run')}, {cause}, such as seed {runs[0].config.seed}: {cut(runs[0].why(), WHY_CHARS_MAX)}"
+        for cause, runs in sorted(by_cause.items(), key=lambda pair: -len(pair[1]))
+    ]
+
+
 def sort_findings(
-    outcomes: Sequence[Outcome], known: Sequence[Known]
+    outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
 ) -> tuple[list[Finding], list[Finding], list[Finding]]:
     """Return the findings that are new, known and absent; see Results."""
     judged = [each for each in outcomes if is_judged(each)]
     by_row = Counter(each.combination for each in judged)
     by_version = Counter((each.config.system, each.config.version) for each in judged)
-    notes = {each.key: each.note for each in known}
     hits = defaultdict(list)
-    for outcome in judged:
-        for key in keys_of(outcome):
-            hits[key].append(outcome)
-    found = [
-        Finding(
-            *key,
-            note=notes.get(key, ""),
-            replay=runs[0].config.command(),
+    for sighting in sightings:
+        hits[sighting.entry.title, repr(sighting.entry), sighting.is_known].append(sighting)
+    found: dict[bool, list[Finding]] = {False: [], True: []}
+    for (_, _, is_known), seen in sorted(hits.items()):
+        runs, first = {id(each.outcome): each.outcome for each in seen}.values(), seen[0]
+        finding = Finding(
+            **asdict(replace(first.entry, replay=first.outcome.config.command())),
             hits=len(runs),
             runs=sum(by_row[row] for row in {each.combination for each in runs}),
-            example=next(each.summary for each in runs[0].summary.anomalies if each.kind == key[2]),
-            store=runs[0].summary.store or "",
+            example=first.anomaly.summary,
+            store=first.outcome.summary.store or "",
+            stores=tuple(each.summary.store or "" for each in runs),
         )
-        for key, runs in sorted(hits.items())
-    ]
+        found[is_known].append(finding)
     absent = [
-        Finding(*each.key, each.note, each.replay, runs=by_version[each.system, each.version])
+        Finding(**asdict(each), runs=by_version[each.system, each.version])
         for each in known
-        if each.key not in hits and by_version[each.system, each.version]
+        if by_version[each.system, each.version] and not any(each is seen.entry for seen in sightings)
     ]
-    return [each for each in found if each.key not in notes], [each for each in found if each.key in notes], absent
+    return found[False], found[True], absent

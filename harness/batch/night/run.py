@@ -18,7 +18,8 @@ from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
 from kingslayer.harness.batch.night.known import Known, read_known
 from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of, with_seed
-from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings
+from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
+from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome, combination
 from kingslayer.harness.batch.place import Place
 from kingslayer.options.config import RunConfig
@@ -106,7 +107,8 @@ def run_batch(
         finally:
             begun = {each.combination for each in journal.outcomes}
             due = {combination(one.config, one.variant) for one in series} if is_finished else begun
-            results = results_of(journal, due, known, batch.known_file, is_finished)
+            sightings = [one for each in journal.outcomes for one in sightings_of(each, known)]
+            results = results_of(journal, due, sightings, known, batch.known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
         if is_finished:
             journal.finish()
@@ -119,11 +121,16 @@ def _row_of(config: RunConfig) -> str:
 
 
 def results_of(
-    journal: Journal, due: Iterable[tuple[str, str, str]], known: Sequence[Known], known_file: Path, is_finished: bool
+    journal: Journal,
+    due: Iterable[tuple[str, str, str]],
+    sightings: Sequence[Sighting],
+    known: Sequence[Known],
+    known_file: Path,
+    is_finished: bool,
 ) -> Results:
     """Return the results so far. The rows that are `due` must have been tested."""
     outcomes = journal.outcomes
-    new, seen, absent = sort_findings(outcomes, known)
+    new, seen, absent = sort_findings(outcomes, sightings, known)
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
     return Results(
         is_finished=is_finished,
@@ -134,5 +141,6 @@ def results_of(
         known=seen,
         absent=absent,
         untested=sorted(" ".join(row) for row in {*due} - tested),
+        unjudged=why_unjudged(outcomes),
         rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
     )

@@ -21,6 +21,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         kinds, workloads: it has one of these. Empty allows all.
         options: by name, a regular expression for the value that the run was given; "" stands for none.
         logged: a regular expression that is found in the lines of a server's log which its witness has.
+        place: the function that raised the alarm.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
     """
@@ -29,6 +30,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     workloads: tuple[str, ...] = ()
     options: dict[str, str] = {}
     logged: str = ""
+    place: str = ""
     after: tuple[str, ...] = ()
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
@@ -43,6 +45,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """Say whether an anomaly of a run has the signature."""
         return (
             (not self.kinds or anomaly.kind in self.kinds)
+            and self.place in ("", anomaly.place)
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
         )
@@ -50,6 +53,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
     """Yield the lines of servers' logs that the events of an anomaly's witness quote."""
+    if anomaly.logged:
+        yield anomaly.logged
     for op in (history.events[at] for at in anomaly.witness if 0 <= at < len(history.events)):
         if op.f == LOG and isinstance(op.value, dict):
             yield str(op.value.get("line"))

@@ -14,9 +14,14 @@ from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.harness.batch.hunt import run
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.findings import Tried, groups
+from kingslayer.harness.batch.hunt.headroom import Headroom, Load, look
 from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
 from kingslayer.harness.batch.local_executor import LocalExecutor
+from kingslayer.harness.batch.night.identity import Identity
 from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.night.known import Known
+from kingslayer.harness.batch.night.sightings import Sighting
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink.run import Shrunk
@@ -28,6 +33,7 @@ from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
+from tests.wording import gives
 
 LATEST = Path("store/latest-night")
 OF_PAUSES = [name for name in scenarios.FILES if scenarios.shipped(name).families() == ["pause"]]
@@ -46,11 +52,15 @@ def chosen(hunt, count):
     return [chooser.choose(1, number, Path()).config for number in range(count)]
 
 
+NO_BOOT = Summary.of_problem(Problem(Cause.BOOT_FAILED, "n1 did not start"))
 NO_KILL = Summary.of_problem(Problem(Cause.REFUSED, "no kill with memory: no", "kill"))
 
 
 def answer(monkeypatch, *results):
-    """Let runs end as "valid", "error", or with kinds of anomalies; "!" adds Ctrl-C. Return their configurations."""
+    """Let runs end as "valid", "error", or with kinds of anomalies; "!" adds Ctrl-C. Return their configurations.
+
+    An anomaly such as "panic@defrag" has a place.
+    """
     configs = []
 
     def one(workers, config):
@@ -61,8 +71,9 @@ def answer(monkeypatch, *results):
         if result == "refused":
             return Outcome(config, NO_KILL, is_refused=True)
         if (result := result.rstrip("!")) in ("valid", "error"):
-            return Outcome(config, Summary(verdict=result))
-        anomalies = tuple(Anomaly(checker="", kind=kind, summary="") for kind in result.split(","))
+            return Outcome(config, Summary(verdict=result) if result == "valid" else NO_BOOT)
+        parts = (each.partition("@") for each in result.split(","))
+        anomalies = tuple(Anomaly(checker="", kind=kind, summary="", logged=at, place=at) for kind, _, at in parts)
         return Outcome(config, Summary(verdict="invalid", anomalies=anomalies, store=f"runs/{config.seed}"))
 
     monkeypatch.setattr(LocalExecutor, "run", one)
@@ -213,12 +224,77 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
     monkeypatch.setattr(run, "shrink", shrink)
     assert not hunt(10).is_finished
     results = hunt(10)
-    assert (len(configs), kinds) == (7, ["stale read", "stuck", "stuck"])
+    assert (len(configs), kinds) == (5, ["stale read", "stuck", "stuck"])
     assert [(each.kinds, each.test) for each in results.tried] == [
         (("stale read", "lost update"), "stale read.py"),
         (("stuck",), "stuck.py"),
     ]
     assert (results.exit_code, results.is_finished, [each.kind for each in results.known]) == (1, True, ["denied"])
+
+
+def test_a_known_panic_hides_no_other(monkeypatch):
+    """Each place is a finding with a test of its own. `triage` writes entries that are as precise."""
+    answer(monkeypatch, "panic@defrag", "panic@defrag,panic@compact", "panic@apply,stuck", "valid")
+    monkeypatch.setattr(run, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nplace = "defrag"')
+    results = hunt(8)
+    assert [(each.place, each.hits) for each in results.known] == [("defrag", 2)]
+    assert [(each.kinds, each.place) for each in results.tried] == [
+        (("panic",), "compact"),
+        (("panic", "stuck"), "apply"),
+    ]
+    assert CliRunner().invoke(cli, ["triage", "--yes"]).exit_code == 0
+    answer(monkeypatch, "panic@compact", "panic@apply,stuck", "panic@snapshot", "valid")
+    assert [each.title for each in hunt(4).new] == ["memory 1: panic in snapshot"]
+
+
+def test_a_run_without_the_faults_of_a_shrunk_one_has_another_cause():
+    """So it gets a test of its own, although its anomaly has the same kind."""
+
+    def seen(seed, *tags):
+        anomaly, config = Anomaly(checker="", kind="stale read", summary=""), RunConfig(system="memory", seed=seed)
+        outcome = Outcome(config, Summary(verdict="invalid", anomalies=(anomaly,), store=str(seed)))
+        return Sighting(outcome, anomaly, Identity(anomaly.kind), {*tags}, Known("memory", "1", anomaly.kind), False)
+
+    sightings = [seen(1, "pause", "kill"), seen(2, "pause"), seen(3, "power")]
+    (first,) = groups(sightings)
+    assert [each.store for each in groups(sightings, [Tried.of(first, [], faults=["pause"])])] == ["3"]
+    assert groups(sightings, [Tried.of(first, [])]) == []
+
+
+def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
+    """The finding for which none is left names the command that shrinks it later."""
+    answer(monkeypatch, "stale read", "stuck", "denied", "valid")
+    spent_s = []
+
+    def shrink(*_, minutes, **__):
+        spent_s.append(60 * minutes)
+        return Shrunk(["often"], Path("test.py"))
+
+    monkeypatch.setattr(run, "shrink", shrink)
+    monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
+    results = hunt(16)
+    assert (sum(results.verdicts.values()), spent_s) == (8, [4, 4])
+    assert [bool(each.test) for each in results.tried] == [True, True, False]
+    assert f"kingslayer shrink {results.tried[2].store}" in results.tried[2].rates[0]
+
+
+def test_jobs_grow_while_cpus_are_idle_and_fall_after_a_stall():
+    """Each job takes a quarter of a CPU here. Without free memory, no job is added."""
+    load = Load(0.0, 0.0, 1e12)
+    room = Headroom(2, lambda: load)
+
+    def after(looks, others=0.0, free_bytes=1e12):
+        nonlocal load
+        for _ in range(looks):
+            load = Load(load.time_s + 5, load.busy_s + 5 * min(2, room.jobs / 4 + others), free_bytes)
+            room.slots()
+        return room.jobs
+
+    assert (after(9, free_bytes=0), after(9), after(9, others=2), after(9)) == (2, 6, 2, 6)
+    room.stalled()
+    assert (after(9), after(9)) == (5, 6)
+    assert min(look()) > 0
 
 
 def test_a_hunt_resumes(monkeypatch):
@@ -247,11 +323,13 @@ def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, c
 
 
 def test_errors_are_no_pass(monkeypatch):
-    """A few do not count. If there is nothing else, the hunt does not use up its time."""
+    """A few do not count. The results say why they came. If there is nothing else, the hunt does not use up its time."""
     answer(monkeypatch, "valid", "valid", "error")
     assert hunt(6).exit_code == 0
     answer(monkeypatch, "valid", "error", "error")
-    assert hunt(6).exit_code == 4
+    results = hunt(6)
+    assert (results.exit_code, len(results.untested)) == (4, 1)
+    assert gives(results.unjudged[0], "4 runs", "boot-failed", "n1 did not start")
     answer(monkeypatch, "error")
     with pytest.raises(ClusterError, match="8 runs"):
         hunt(1000)

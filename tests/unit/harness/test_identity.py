@@ -1,5 +1,7 @@
 """An alarm is the same alarm in another run, and another alarm of the same kind is not."""
 
+import re
+
 import pytest
 
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
@@ -82,6 +84,7 @@ def test_numbers_and_names_are_no_part_of_a_message(one, other, is_same):
     """Its words are."""
     first, second = (identity_of(Anomaly(checker="", kind="panic", summary="", logged=each)) for each in (one, other))
     assert first.matches(second) == is_same
+    assert (bool(re.search(first.pattern(), one)), bool(re.search(first.pattern(), other))) == (True, is_same)
 
 
 def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history():

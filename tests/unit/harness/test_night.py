@@ -162,3 +162,29 @@ def test_the_example_is_read() -> None:
     path = ROOT / "examples/night/night.toml"
     versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, Night), path)}
     assert {each.key[:2] for each in read_known(path.with_name("known.toml"))} <= versions
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_known"),
+    [
+        ('after = ["partition", "cuts-links"]', True),
+        ('after = ["partition", "pause"]', False),
+        ('workloads = ["register"]\noptions = { bug = "stale.*" }', True),
+        ('options = { bug = "lost.*" }', False),
+        ('logged = "panic"', False),
+    ],
+)
+def test_a_known_finding_can_be_narrowed_to_its_cause(entry: str, is_known: bool) -> None:
+    """An entry that does not fit is absent, and the finding is new."""
+    Path("known.toml").write_text(f'[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "stale read"\n{entry}')
+    runs = '[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nfaults = ["partition"]\ntime_limit = 4\n'
+    results = night(f'seed = 1\n{runs}rate = 50\ninterval = 2\noptions = {{ bug = "split-brain" }}')
+    assert (len(results.known), len(results.absent)) == (is_known, not is_known)
+    assert ("stale read" in {each.kind for each in results.new}) != is_known
+
+
+def test_a_wrong_pattern_of_a_known_finding_is_told_before_the_first_run(wording) -> None:
+    """The message names the entry."""
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nlogged = "f("')
+    with wording.raises(UsageError, "known.toml", "f("):
+        night(RUNS)

@@ -1,0 +1,99 @@
+"""How many real clusters this machine bears at a time. One cluster mostly waits, so a CPU has room for several."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+LOOK_S: Final = 4.0
+"""A new run has booted after this time, and shows in the load."""
+BUSY_LOW: Final = 0.7
+BUSY_HIGH: Final = 0.92
+"""Shares of the CPU time. Below the first there is room for another run, and above the second there is one too many."""
+JOBS_PER_CPU_MAX: Final = 4
+FREE_BYTES_MIN: Final = 2 << 30
+CALM_S: Final = 60.0
+"""After a stall, no job is added for so long."""
+_CGROUP: Final = Path("/sys/fs/cgroup")
+
+
+class Load(NamedTuple):
+    """One look at the machine.
+
+    Attributes:
+        time_s: of the look, by a monotonic clock.
+        busy_s: the CPU time that all processes have used so far, on the CPUs that this one may use.
+        free_bytes: of memory.
+    """
+
+    time_s: float
+    busy_s: float
+    free_bytes: float
+
+
+def cpus() -> int:
+    """Return how many CPUs this process may use. A container may have a quota of fewer than it sees."""
+    return min(len(os.sched_getaffinity(0)), _quota() or 1 << 30)
+
+
+def _quota() -> int:
+    with suppress(OSError, ValueError):  # "max" is no number
+        allowed_us, period_us = (_CGROUP / "cpu.max").read_text().split()
+        return math.ceil(int(allowed_us) / int(period_us))
+    return 0
+
+
+def look() -> Load:
+    """Return the present load."""
+    if 0 < _quota() < len(os.sched_getaffinity(0)):
+        busy_s = _number(_CGROUP / "cpu.stat", "usage_usec") / 1e6
+    else:
+        names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+        rows = [row for row in map(str.split, Path("/proc/stat").read_text().splitlines()) if row[0] in names]
+        busy_s = sum(int(ticks) for row in rows for ticks in (*row[1:4], *row[6:9])) / os.sysconf("SC_CLK_TCK")
+    free_bytes = 1024 * _number(Path("/proc/meminfo"), "MemAvailable:")
+    with suppress(OSError, ValueError):
+        most, used = (int((_CGROUP / name).read_text()) for name in ("memory.max", "memory.current"))
+        free_bytes = min(free_bytes, most - used + _number(_CGROUP / "memory.stat", "inactive_file"))
+    return Load(time.monotonic(), busy_s, free_bytes)
+
+
+def _number(path: Path, name: str) -> int:
+    return next((int(row[1]) for row in map(str.split, path.read_text().splitlines()) if row[0] == name), 0)
+
+
+class Headroom:
+    """Begins with one job for each CPU, adds jobs while CPUs are idle, and takes one away after each stall.
+
+    Args:
+        cpus: of the machine.
+        look: returns its load.
+
+    Attributes:
+        jobs: the present number of runs at a time.
+    """
+
+    def __init__(self, cpus: int, look: Callable[[], Load] = look) -> None:
+        self.jobs = self._cpus = cpus
+        self._look, self._last = look, look()
+        self._calm_s = -math.inf
+
+    def slots(self) -> int:
+        """Look at the machine, and return `jobs`."""
+        now, last = self._look(), self._last
+        if now.time_s - last.time_s >= LOOK_S:
+            self._last, busy = now, (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
+            if busy > BUSY_HIGH or now.free_bytes < FREE_BYTES_MIN:
+                self.jobs -= self.jobs > self._cpus
+            elif now.time_s >= self._calm_s and (busy < BUSY_LOW or self.jobs < self._cpus):
+                self.jobs = min(self.jobs + max(1, self._cpus // 2), JOBS_PER_CPU_MAX * self._cpus)
+        return self.jobs
+
+    def stalled(self) -> None:
+        """Note that a run had a stall. Checkers excuse what was late because of it, so stalls hide bugs."""
+        self.jobs, self._calm_s = max(math.ceil(self._cpus / 2), self.jobs - 1), self._look().time_s + CALM_S

@@ -1,0 +1,58 @@
+"""Sorts the anomalies of a run: which known finding each is, or else which new one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from kingslayer.api.errors import HistoryError
+from kingslayer.harness.batch.night.identity import Identity, identity_of
+from kingslayer.harness.batch.night.known import Known
+from kingslayer.harness.batch.night.published import explanation
+from kingslayer.harness.batch.night.signatures import Signature, tags_before
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.history.history import History
+from kingslayer.history.verdict import Anomaly
+
+
+class Sighting(NamedTuple):
+    """One anomaly of one run.
+
+    Attributes:
+        tags: of the faults that began before it; see Signature.
+        entry: the known finding that it is. If it is new, the entry that would make it known.
+    """
+
+    outcome: Outcome
+    anomaly: Anomaly
+    identity: Identity
+    tags: set[str]
+    entry: Known
+    is_known: bool
+
+
+def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
+    """Return the anomalies of a run. Of several known findings that fit one, the most precise one counts.
+
+    Args:
+        outcome: of the run. If its folder is gone, its anomalies had no faults before them.
+        known: the findings in the user's file.
+        with_published: the findings of docs/findings.md are known, too.
+    """
+    config, summary, history = outcome.config, outcome.summary, History([])
+    if summary.anomalies and summary.store:
+        with suppress(HistoryError):
+            history = RunFolder(Path(summary.store)).history()
+    found = []
+    for anomaly in summary.anomalies:
+        key, identity = (config.system, config.version, anomaly.kind), identity_of(anomaly, history)
+        fitting = (each for each in known if each.key == key and each.signature.fit(anomaly, config, history))
+        entry = min(fitting, key=lambda each: each.signature == Signature(), default=None)
+        if entry is None and with_published and (note := explanation(anomaly, config, history)):
+            entry = Known(*key, note)
+        new = Known(*key, place=identity.place, logged=identity.pattern())
+        found.append(Sighting(outcome, anomaly, identity, tags_before(anomaly, history), entry or new, bool(entry)))
+    return found
