@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.verdict import Anomaly
-from kingslayer.reports import proof, text, words
+from kingslayer.reports import proof, words
+from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.cycle import Cycle, draw_cycle
 from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
 from kingslayer.reports.kinds import Kind, about
@@ -23,7 +24,8 @@ class AnomalyView:
         number: from 1, in the order of the verdict.
         spans: the operations of the witness, but for `left_out` earlier ones.
         circle: of a cycle, why each transaction comes before the next one.
-        during: which faults were active, in words.
+        clues, is_lost: as in clues.Clues.
+        is_alarm: it is a line in the log of a server, or its end.
     """
 
     number: int
@@ -38,7 +40,9 @@ class AnomalyView:
     drawing: Drawing | None
     cycle: Cycle | None
     messages: Diagram | None
-    during: str
+    clues: tuple[str, ...]
+    is_lost: bool
+    is_alarm: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +67,8 @@ def views(
     """
     events, found = Events(history), []
     for number, anomaly in enumerate(anomalies, 1):
-        every = events.spans(anomaly.witness)
+        told = clues(anomaly, history, events, faults)
+        every = told.spans
         wrong = proof.guilty(anomaly, every)
         shown = {wrong, *latest([span for span in every if span is not wrong], SPANS_MAX - 1)}
         spans = tuple(span for span in every if span in shown)
@@ -79,10 +84,12 @@ def views(
                 left_out=len(every) - len(spans),
                 steps=proof.steps(anomaly, spans, history.clock),
                 circle=proof.circle(anomaly, every),
-                drawing=draw(spans, faults, tints, history.clock, marks),
+                drawing=draw(spans, told.faults, tints, history.clock, marks),
                 cycle=draw_cycle(anomaly.cycle or (), every),
                 messages=draw_messages(anomaly.messages or ()),
-                during=text.during(every, faults, history.clock),
+                clues=told.sentences,
+                is_lost=told.is_lost,
+                is_alarm=is_alarm(anomaly, history),
             )
         )
     return tuple(found)
@@ -98,4 +105,5 @@ def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[
 
 def _title(kind: str, same: Sequence[AnomalyView]) -> str:
     on_each_key = len({anomaly.key for anomaly in same}) == len(same)
-    return kind if len(same) == 1 else f"{kind}, {len(same)} {'keys' if on_each_key else 'times'}"
+    title = kind if len(same) == 1 else f"{kind}, {len(same)} {'keys' if on_each_key else 'times'}"
+    return title + LOST * any(anomaly.is_lost for anomaly in same)

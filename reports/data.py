@@ -20,7 +20,7 @@ from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.clocks import Offsets, offsets
 from kingslayer.reports.faults import evidence_text, params_text
 from kingslayer.reports.foreign_faults import faults_of
-from kingslayer.reports.lanes import Lane, lanes
+from kingslayer.reports.lanes import Lane, Mark, lanes
 from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
@@ -133,7 +133,12 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     seen = {op.node for op in (history.non_client_events if record else history.events) if op.node}
     nodes = list(dict.fromkeys([*(record.nodes if record else ()), *sorted(seen, key=lambda node: (len(node), node))]))
     origin_ns, plotted = (0, history) if record else _from_zero(history)
-    plots = series(plotted)
+    plots, shown = series(plotted), views(summary.anomalies, history, injected, tints)
+    alarms = [
+        Mark(each.spans[0].node, each.spans[0].start_ns - origin_ns, each.summary, is_anomaly=True)
+        for each in shown
+        if each.is_alarm
+    ]
     return ReportData(
         title=(record.test or record.name) if record else history.source,
         subtitle=_subtitle(record, plotted),
@@ -142,10 +147,10 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         origin_ns=origin_ns,
         plotted=plotted,
         headline=_headline(summary, history, plots.duration_s if history.clock.unit else 0.0),
-        anomalies=views(summary.anomalies, history, injected, tints),
+        anomalies=shown,
         series=plots,
         latency_caption=_latency_caption(plots),
-        lanes=lanes(plotted, nodes, faults_of(plotted)),
+        lanes=lanes(plotted, nodes, faults_of(plotted), alarms),
         clocks=offsets(plotted, nodes, round(plots.duration_s * words.NS)),
         messages=draw_messages(summary.statistics.first_messages if summary.statistics else ()),
         terms=terms(history),

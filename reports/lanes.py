@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.history.history import FaultWindow, History
-from kingslayer.history.op import STATUS, Op
+from kingslayer.history.op import ENDED, STATUS, Op
 from kingslayer.reports import words
 
 SILENT: Final = "no answer"
@@ -30,16 +30,31 @@ class Segment:
 
 
 @dataclass(frozen=True, slots=True)
+class Mark:
+    """An alarm of a server, or an end that the harness did not cause. One that is no anomaly was excused."""
+
+    node: str
+    time_ns: int
+    text: str
+    is_anomaly: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Lane:
-    """One node: its segments, and the faults that hit it."""
+    """One node: its segments, the faults that hit it, and its marks."""
 
     node: str
     segments: tuple[Segment, ...]
     faults: tuple[FaultWindow, ...]
+    marks: tuple[Mark, ...] = ()
 
 
-def lanes(history: History, nodes: Iterable[str], faults: Iterable[FaultWindow]) -> tuple[Lane, ...]:
-    """Return a lane for each of `nodes`, and for each other node that reported a status."""
+def lanes(
+    history: History, nodes: Iterable[str], faults: Iterable[FaultWindow], alarms: Sequence[Mark] = ()
+) -> tuple[Lane, ...]:
+    """Return a lane for each of `nodes`, and for each other node that reported a status. `alarms` are anomalies."""
+    taken = {(each.node, each.time_ns) for each in alarms}
+    marks = [*alarms, *(each for each in _ends(history) if (each.node, each.time_ns) not in taken)]
     answers: dict[str, list[Op]] = {node: [] for node in nodes}
     asked: dict[str, Op] = {}
     for op in history.non_client_events:
@@ -50,10 +65,20 @@ def lanes(history: History, nodes: Iterable[str], faults: Iterable[FaultWindow])
         else:
             answers.setdefault(op.node, []).append(asked.get(op.node, op) if op.type == "info" else op)
     hit = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
-    return tuple(_lane(node, told, hit[node]) for node, told in answers.items())
+    return tuple(
+        Lane(node, _segments(told), hit[node], tuple(each for each in marks if each.node == node))
+        for node, told in answers.items()
+    )
 
 
-def _lane(node: str, told: list[Op], faults: tuple[FaultWindow, ...]) -> Lane:
+def _ends(history: History) -> Iterator[Mark]:
+    for op in history.non_client_events:
+        end = op.value if (op.f, op.type) == (ENDED, "ok") and isinstance(op.value, dict) else {}
+        if op.node and isinstance(time_ns := end.get("time_ns"), int):
+            yield Mark(op.node, time_ns, f"the server ended with code {end.get('code')}", is_anomaly=False)
+
+
+def _segments(told: list[Op]) -> tuple[Segment, ...]:
     segments: list[Segment] = []
     for op, after in itertools.zip_longest(told, told[1:]):
         end_ns = op.time if after is None else min(after.time, op.time + _HOLDS_NS)
@@ -62,7 +87,7 @@ def _lane(node: str, told: list[Op], faults: tuple[FaultWindow, ...]) -> Lane:
             segments[-1] = _segment_until(segments[-1], end_ns)
         else:
             segments.append(seen)
-    return Lane(node, tuple(segments), faults)
+    return tuple(segments)
 
 
 def _segment(op: Op, end_ns: int) -> Segment:

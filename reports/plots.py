@@ -35,7 +35,7 @@ class Layer(msgspec.Struct, frozen=True):
             point is (time in s, y), with a hover text if it has one. A y of None is a gap in a line.
     """
 
-    shape: Literal["boxes", "points", "rings", "line", "dashes"]
+    shape: Literal["boxes", "points", "rings", "crosses", "line", "dashes"]
     name: str
     colour: str
     marks: Sequence[Sequence[Any]]
@@ -54,7 +54,7 @@ class Figure(msgspec.Struct, frozen=True):
 def figures(data: ReportData) -> dict[str, Figure]:
     """Return the figures by the id of their place in the page. Figures without data are left out."""
     drawn = {}
-    if any(lane.segments or lane.faults for lane in data.lanes):
+    if any(lane.segments or lane.faults or lane.marks for lane in data.lanes):
         drawn["lanes"] = lanes(data.lanes, data.series.duration_s, data.faults)
     if data.clock.unit and any(points.total for points in data.series.points):
         drawn["rate"] = rate(data.series)
@@ -104,7 +104,7 @@ def latency(series: Series) -> Figure:
 
 
 def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) -> Figure:
-    """Return the plot of the nodes: role and term as a coloured bar, faults as thin lines below."""
+    """Return the plot of the nodes: role and term as a coloured bar, faults as thin lines below, marks as crosses."""
     boxes: dict[tuple[str, str], list[Sequence[Any]]] = {}
     tints = {fault.kind: fault.tint for fault in faults}
     for at, lane in enumerate(rows):
@@ -119,6 +119,10 @@ def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) 
             box = (start_s, y, end_s, y + 0.12, "", f"#{fault.fault} {fault_text(fault)}")
             boxes.setdefault((f"tint-{tint}", fault.kind), []).append(box)
     layers = [Layer("boxes", words.cut(name), colour, boxes[colour, name]) for colour, name in sorted(boxes)]
+    for is_anomaly, name, colour in ((False, "server ended", "muted"), (True, "panic or crash", "invalid")):
+        marks = [(at, each) for at, lane in enumerate(rows) for each in lane.marks if each.is_anomaly == is_anomaly]
+        points = [(_s(each.time_ns), at, words.cut(each.text, 160)) for at, each in marks]
+        layers += [Layer("crosses", name, colour, points)] if points else []
     return _by_node([lane.node for lane in rows], layers)
 
 

@@ -8,16 +8,15 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.history.verdict import Anomaly, Coverage, Summary
 from kingslayer.reports import words
-from kingslayer.reports.faults import fault_text
+from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
 from kingslayer.reports.vocabulary import vocabulary
-from kingslayer.reports.witness import Events, Span, active_faults, latest
-from kingslayer.text.time_format import Clock
+from kingslayer.reports.witness import Events, Span, latest
 
 COVERAGE: Final = {
     "verified": "verified",
@@ -32,7 +31,6 @@ COVERAGE: Final = {
 
 KINDS_MAX: Final = 5
 _SPANS_MAX: Final = 40
-_FAULTS_MAX: Final = 5
 COLUMNS: Final = 100
 _CELL_CHARS: Final = 70
 
@@ -151,22 +149,6 @@ def _coverage_sentence(row: Coverage) -> str:
     return f"{words.cut(row.kind)}: {', '.join(counts) or 'none verified'}"
 
 
-def during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -> str:
-    """Return which faults were active while the operations of a witness ran. Empty if the history has no fault."""
-    spans = [span for span in spans if not span.is_initial]
-    if not spans or not faults:
-        return ""
-    active = [
-        f"#{fault.fault} {fault_text(fault)}{words.period(clock, fault.inject_ns, fault.end_ns)}"
-        for fault in active_faults(spans, faults)
-    ]
-    if not active:
-        return "No fault was active."
-    more = f"; and {len(active) - _FAULTS_MAX} later ones" if len(active) > _FAULTS_MAX + 1 else ""
-    shown = active[:_FAULTS_MAX] if more else active
-    return f"Active {'fault' if len(active) == 1 else 'faults'}: {'; '.join(shown)}{more}."
-
-
 def _anomalies(summary: Summary, history: History, columns: int, most: int) -> list[str]:
     first = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
     shown = [anomaly for anomaly in summary.anomalies if first[anomaly.kind] is anomaly][:most]
@@ -177,14 +159,18 @@ def _anomalies(summary: Summary, history: History, columns: int, most: int) -> l
 
 
 def _anomaly(anomaly: Anomaly, history: History, columns: int) -> list[str]:
-    spans = Events(history).spans(anomaly.witness)
-    lines = [name_of(anomaly), *_indented(words.sentence(anomaly.summary), columns)]
+    found = clues(anomaly, history, Events(history), faults_of(history))
+    spans = () if is_alarm(anomaly, history) else found.spans  # its summary has all that its event has
+    lines = [name_of(anomaly) + LOST * found.is_lost, *_indented(words.sentence(anomaly.summary), columns)]
     timed, of_workers = bool(history.clock.unit), vocabulary(history).of_workers
     for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
-    return lines + _indented(during(spans, faults_of(history), history.clock), columns)
+    for each in found.sentences:
+        below = "    " if each.startswith("- ") else "  "
+        lines += textwrap.wrap(each, columns, initial_indent="  ", subsequent_indent=below)
+    return lines
 
 
 def _indented(text: str, columns: int) -> list[str]:

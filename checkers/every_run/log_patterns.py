@@ -85,7 +85,7 @@ class LogPatterns:
             elif not any(damage.may_hit(node) for damage in damages):
                 line = history.value(op, _Line)
                 if excuse := _excuse(history, node, line):
-                    remarks.setdefault((node, excuse), f"{excuse}, {node} logged: {line.line}")
+                    remarks.setdefault((node, excuse), f"{excuse}, a server may stop; {node} logged: {line.line}")
                 else:
                     lines[node, line.pattern, line.place, str(op.key)].append(op)
         findings = [_found(node, pattern, place, found) for (node, pattern, place, _), found in lines.items()]

@@ -295,10 +295,14 @@ def _growth(history: History) -> list[str]:
 def missed_remarks(history: History) -> list[str]:
     """Return a remark for each planned fault that was not injected, or did its work without reaching its point."""
     pointless = [each for each in history.faults if each.params.get("hits") == {}]
-    return [
-        *(f"fault {missed.fault} ({missed.kind}) was not injected: {missed.why}" for missed in history.missed),
-        *(f"fault {each.fault} ({each.kind}) did not strike: {each.params.get('note')}" for each in pointless),
-    ]
+    missed = [f"fault {each.fault} ({each.kind}) was not injected: {each.why}" for each in history.missed]
+    harmless = [f"fault {each.fault} ({each.kind}) did not strike: {each.params.get('note')}" for each in pointless]
+    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
+
+
+def _first_of(remarks: list[str], what: str) -> list[str]:
+    """A run with many faults misses many, and a line for each would bury its findings."""
+    return remarks if len(remarks) <= 2 else [f"{remarks[0]}; {len(remarks) - 1} more faults {what}"]
 
 
 def _cut_off(history: History) -> list[str]:

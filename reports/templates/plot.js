@@ -143,7 +143,7 @@ class FigurePlot extends Plot {
     for (const layer of figure.layers) {
       this.pen.fillStyle = this.pen.strokeStyle = this.colour(layer.colour);
       if (layer.shape === "boxes") this.#boxes(layer, y);
-      else if (layer.shape === "points" || layer.shape === "rings") this.#points(layer, y);
+      else if (["points", "rings", "crosses"].includes(layer.shape)) this.#points(layer, y);
       else this.#line(layer, y);
     }
     if (this.#inLegend === figure) return;
@@ -167,9 +167,17 @@ class FigurePlot extends Plot {
       if (!this.sees(at)) continue;
       const x = Math.round(this.x(at)), top = Math.round(y(value));
       if (shape === "points") this.pen.fillRect(x - 1, top - 1, 2, 2);
+      else if (shape === "crosses") this.#cross(x, top);
       else this.pen.strokeRect(x - 1.5, top - 1.5, 3, 3);
       if (hover) this.hit(x - 4, top - 4, 8, 8, hover);
     }
+  }
+
+  #cross(x, y) {
+    this.pen.save();
+    this.pen.lineWidth = 2.5;
+    this.pen.stroke(new Path2D(`M${x - 5} ${y - 5}l10 10m0 -10l-10 10`));
+    this.pen.restore();
   }
 
   #line({ shape, marks }, y) {

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from kingslayer.platforms import cpu_count
 
 LOOK_S: Final = 4.0
 """A new run has booted after this time, and shows in the load."""
@@ -19,6 +22,7 @@ JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
 """After a stall, no job is added for so long."""
+_STAT: Final = Path("/proc/stat")
 _CGROUP: Final = Path("/sys/fs/cgroup")
 
 
@@ -38,7 +42,7 @@ class Load(NamedTuple):
 
 def cpus() -> int:
     """Return how many CPUs this process may use. A container may have a quota of fewer than it sees."""
-    return min(len(os.sched_getaffinity(0)), _quota() or 1 << 30)
+    return min(cpu_count(), _quota() or cpu_count())
 
 
 def _quota() -> int:
@@ -48,13 +52,18 @@ def _quota() -> int:
     return 0
 
 
+def can_look() -> bool:
+    """Say whether this machine tells its load. Elsewhere than on Linux, nodes run in a virtual machine anyway."""
+    return sys.platform == "linux" and _STAT.exists()
+
+
 def look() -> Load:
     """Return the present load."""
-    if 0 < _quota() < len(os.sched_getaffinity(0)):
+    if 0 < _quota() < cpu_count():
         busy_s = _number(_CGROUP / "cpu.stat", "usage_usec") / 1e6
     else:
         names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
-        rows = [row for row in map(str.split, Path("/proc/stat").read_text().splitlines()) if row[0] in names]
+        rows = [row for row in map(str.split, _STAT.read_text().splitlines()) if row[0] in names]
         busy_s = sum(int(ticks) for row in rows for ticks in (*row[1:4], *row[6:9])) / os.sysconf("SC_CLK_TCK")
     free_bytes = 1024 * _number(Path("/proc/meminfo"), "MemAvailable:")
     with suppress(OSError, ValueError):

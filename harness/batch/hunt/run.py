@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.findings import Group, Tried, groups
-from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
+from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
@@ -87,11 +87,8 @@ def run_hunt(
 
 
 def _tell_choices(chooser: Chooser, tell: Callable[[str], None]) -> None:
-    for title, names in {
-        "workloads": chooser.workloads,
-        "scenarios": chooser.scenarios,
-        "faults": chooser.families,
-    }.items():
+    sorts = {"workloads": chooser.workloads, "scenarios": [*chooser.scenarios], "faults": chooser.families}
+    for title, names in sorts.items():
         if names:
             tell(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):
@@ -121,11 +118,12 @@ class _Hunting:
     def search(self, chooser: Chooser, store: Path) -> bool:
         """Do runs until the time for shrinking has come. Return False if a signal came."""
         journal, place = self._journal, self._place._replace(jobs=self._place.jobs or cpus())
-        is_free = not (self._place.jobs or place.scheduler or is_simulated(chooser.base))
+        is_free = can_look() and not (self._place.jobs or place.scheduler or is_simulated(chooser.base))
         room = Headroom(place.jobs) if is_free else None
-        with place.pool(store, self._tell, room and room.slots) as pool:
+        slots, stalled = (room.slots, room.stalled) if room else (None, None)
+        with place.pool(store, self._tell, slots) as pool:
             progress.begin("hunting")
-            for outcome in search(chooser, pool, journal, self._is_search_over, self._tell, room and room.stalled):
+            for outcome in search(chooser, pool, journal, self._is_search_over, self._tell, stalled):
                 seen = sightings_of(outcome, self._known, with_published=True)
                 self._sightings += seen
                 self._tell(f"{len(journal.outcomes)}  {_line(outcome, seen)}")
@@ -151,9 +149,9 @@ class _Hunting:
         """A row of a hunt has few runs, and odd settings cause errors. So only all runs together must be evidence."""
         outcomes = self._journal.outcomes
         results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
-        if 2 * (judged := sum(map(is_judged, outcomes))) <= len(outcomes) - bool(outcomes) and is_finished:
-            system = outcomes[0].combination[0] if outcomes else "-"
-            results = replace(results, untested=[f"{system} in only {judged} of {amount(len(outcomes), 'run')}"])
+        if 2 * (judged := sum(map(is_judged, outcomes))) < len(outcomes):
+            system = outcomes[0].combination[0]
+            results = replace(results, untested=[f"{system} ({judged} of {amount(len(outcomes), 'run')})"])
         return HuntResults(**asdict(results), tried=self._tried)
 
 

@@ -23,7 +23,7 @@ class SystemInfo:
         versions: those that it is tested with, the newest last.
         options: what `--option` may set: the allowed values by name. An empty tuple allows any value.
         small: values of these options that make rare paths frequent, such as snapshots. Scenarios use them.
-        failover_s: the longest time until another node replaces a silent leader. Hunts keep the leader away for longer.
+        failover_s: the longest time until another node replaces a silent leader. Hunts make many faults last longer.
         nodes_min: its smallest cluster. A run with fewer nodes is refused.
         needs_peers: whether its servers may not start alone. Hunts then choose at least three nodes.
         has_cas: False if its registers have no compare-and-set. The workloads that need one are left out.

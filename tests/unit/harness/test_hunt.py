@@ -323,7 +323,7 @@ def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, c
 
 
 def test_errors_are_no_pass(monkeypatch):
-    """A few do not count. The results say why they came. If there is nothing else, the hunt does not use up its time."""
+    """A few do not count, and the results say why. If there is nothing else, the hunt does not use up its time."""
     answer(monkeypatch, "valid", "valid", "error")
     assert hunt(6).exit_code == 0
     answer(monkeypatch, "valid", "error", "error")

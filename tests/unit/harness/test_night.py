@@ -169,7 +169,7 @@ def test_the_example_is_read() -> None:
     [
         ('after = ["partition", "cuts-links"]', True),
         ('after = ["partition", "pause"]', False),
-        ('workloads = ["register"]\noptions = { bug = "stale.*" }', True),
+        ('workloads = ["register"]\noptions = { bug = "split.*" }', True),
         ('options = { bug = "lost.*" }', False),
         ('logged = "panic"', False),
     ],

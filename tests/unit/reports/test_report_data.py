@@ -279,7 +279,7 @@ def test_anomalies_carry_key_witness_and_faults(wording) -> None:
     data = build(run.record, run.history, run.summary, run.logs)
     stale, tangled, split = data.anomalies
     assert (stale.key, [item.label for item in stale.spans]) == ("x", ["write 4", "write 9", "read → 9", "read → 4"])
-    wording(stale.during, "#0", "partition")
+    wording(" ".join(stale.clues), "#0", "partition")
     assert tangled.drawing is not None
     assert len(tangled.drawing.bars) == 11
     assert {item.node for item in split.spans} == {"n2", "n4"}
@@ -289,7 +289,7 @@ def test_anomaly_without_a_witness() -> None:
     """A witness may be empty, or name events that are not there."""
     anomalies = tuple(Anomaly(checker="c", kind="k", summary="s", witness=witness) for witness in ((), (7, 8)))
     data = build(None, History([]), Summary(verdict="invalid", anomalies=anomalies), {})
-    assert [(item.spans, item.drawing, item.during) for item in data.anomalies] == [((), None, ""), ((), None, "")]
+    assert [(item.spans, item.drawing, item.clues) for item in data.anomalies] == [((), None, ()), ((), None, ())]
 
 
 def test_terms_and_their_leaders() -> None:

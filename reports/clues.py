@@ -1,0 +1,209 @@
+"""What leads from an anomaly to its cause: when it began, the few faults that can matter, and what is gone for good.
+
+A witness is as small as possible, so it may span a whole run. The clues come from the rest of the history. They are no
+part of the proof.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from msgspec import UNSET, structs
+
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import FaultWindow, History, Operation
+from kingslayer.history.onset import SUSPECTS_MAX, Onset, onset
+from kingslayer.history.op import ENDED, LOG, freeze
+from kingslayer.history.verdict import Anomaly
+from kingslayer.reports import proof, words
+from kingslayer.reports.faults import fault_text
+from kingslayer.reports.witness import Events, Span, active_faults
+from kingslayer.text.time_format import Clock
+
+LOST: Final = ": a write is lost"
+"""Follows the name of such an anomaly. Its kind stays, because known findings and regression tests name it."""
+_OF_REGISTERS: Final = ("read", "write", "cas")
+_GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
+_AROUND_MAX: Final = 2000
+"""So many operations on a key are looked at, before and after the wrong one. A history may have millions."""
+
+
+@dataclass(frozen=True, slots=True)
+class Clues:
+    """What a report says about an anomaly besides its proof.
+
+    Attributes:
+        spans: the operations of the witness. A stuck lock also has its last grant, and an alarm its true time.
+        faults: those that can matter.
+        sentences: when it began, and which faults these are.
+        is_lost: a stale read lacks a write that is gone for good.
+    """
+
+    spans: tuple[Span, ...]
+    faults: tuple[FaultWindow, ...]
+    sentences: tuple[str, ...]
+    is_lost: bool = False
+
+
+def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow]) -> Clues:
+    """Return the clues to an anomaly. `events` and `faults` are those of the history."""
+    spans, clock = events.spans(anomaly.witness), history.clock
+    if not (timed := [span for span in spans if not span.is_initial]):
+        return Clues(spans, (), ())
+    if is_alarm(anomaly, history):
+        return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
+    wrong = proof.guilty(anomaly, timed) or timed[-1]
+    before, after = _around(anomaly, wrong, history)
+    if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant := _last_grant(before)):
+        spans = events.spans([*anomaly.witness, *(each.invocation.index for each in grant)])
+        return _of_stuck(spans, grant[0], before, faults, clock)
+    right = _last_right(before, after) if anomaly.kind == "stale read" else None
+    lost = _lost(right, after, faults, clock) if right else ""
+    active = active_faults(timed, faults)
+    if len(active) <= 1 or not (history.faults and clock.unit):
+        return Clues(spans, (*active[-SUSPECTS_MAX:],), (*_lines(lost), *_during(timed, faults, clock)), bool(lost))
+    more = [event.index for event in right.events] if right else []
+    began = onset(structs.replace(anomaly, witness=(*anomaly.witness, *more)), history)
+    if began.right_ns is None and timed[0] is not wrong and timed[0].outcome == "ok":  # a node's own words
+        began = began._replace(right_ns=min(timed[0].ends[0], began.wrong_ns))
+    suspects, sentences = _narrowed(began, active, clock)
+    return Clues(spans, suspects, (*_lines(lost), *sentences), bool(lost))
+
+
+def is_alarm(anomaly: Anomaly, history: History) -> bool:
+    """Say whether an anomaly is one line of a server's log, or one end of a server."""
+    if len(anomaly.witness) != 1 or not 0 <= anomaly.witness[0] < len(history.events):
+        return False
+    op = history.events[anomaly.witness[0]]
+    return op.f in (LOG, ENDED) and not isinstance(op.process, int)
+
+
+def _lines(sentence: str) -> tuple[str, ...]:
+    return (sentence,) if sentence else ()
+
+
+def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Clock) -> Clues:
+    """Its event was recorded at the end of the run, long after the alarm."""
+    at_ns, (text,) = began.wrong_ns, clock.texts(began.wrong_ns)
+    begins, ends = (at_ns, span.begins[1]), (at_ns, span.ends[1])
+    span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=text, end=text)
+    suspects = sorted(began.faults, key=lambda each: each.inject_ns)
+    said = f"It happened by {words.moment(at_ns, clock)}." + " No fault came before it." * bool(faults and not suspects)
+    return Clues((span,), (*suspects,), (said, *(_named("Just before", suspects, clock) if suspects else ())))
+
+
+def _of_stuck(
+    spans: tuple[Span, ...], grant: Operation, before: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock
+) -> Clues:
+    said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
+    later = [each for each in before if each.row > grant.row and each.invocation.f in _GRANTS]
+    if unknown := sum(each.outcome == "info" for each in later):
+        said += f" After it, {words.amount(unknown, 'request')} had an unknown outcome, and may have been granted."
+    since = [each for each in faults if each.end_ns is None or each.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
+    return Clues(spans, (*since,), (said, *(_named("Then came", since, clock) if since else ())))
+
+
+def _narrowed(began: Onset, active: Sequence[FaultWindow], clock: Clock) -> tuple[tuple[FaultWindow, ...], list[str]]:
+    """Return the faults between the last right answer and the first wrong one, or the nearest ones, and sentences."""
+    wrong = f"the first wrong answer came at {words.moment(began.wrong_ns, clock)}"
+    right = "" if began.right_ns is None else f"The last right answer came at {words.moment(began.right_ns, clock)}"
+    said = f"{right}, and {wrong.replace('answer came', 'one')}." if right else words.sentence(wrong)
+    between = [
+        each
+        for each in active
+        if each.inject_ns <= began.wrong_ns and (each.end_ns is None or each.end_ns >= (began.right_ns or 0))
+    ]
+    if 0 < len(between) <= SUSPECTS_MAX:
+        return (*between,), [said, *_named("Active in this time" if right else "Active until then", between, clock)]
+    suspects = sorted(began.faults, key=lambda each: each.inject_ns)
+    title = f"The nearest of {len(between)} faults" if between else "No fault was active then. Just before"
+    return (*suspects,), [said, *(_named(title, suspects, clock) if suspects else ())]
+
+
+def _during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
+    """Return which faults were active while the operations of a witness ran, or else which one came last before."""
+    if active := active_faults(spans, faults)[-SUSPECTS_MAX:]:
+        return _named("Active fault" if len(active) == 1 else "Active faults", active, clock)
+    if earlier := [each for each in faults if each.inject_ns <= spans[0].start_ns]:
+        return _named("No fault was active. The last one", earlier[-1:], clock)
+    return ["No fault was active."] if faults else []
+
+
+def _named(title: str, faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
+    """Return one line for one fault, and a title with a line for each of several."""
+    named = [f"#{each.fault} {fault_text(each)}{words.period(clock, each.inject_ns, each.end_ns)}" for each in faults]
+    return [f"{title}: {named[0]}."] if len(named) == 1 else [f"{title}:", *(f"- {each}" for each in named)]
+
+
+def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Operation], list[Operation]]:
+    """Return the operations on the anomaly's key that began before the wrong one, and those from it on."""
+    if anomaly.kind not in ("stale read", "stuck"):
+        return [], []
+    rows = next((rows for key, rows in history.by_key() if freeze(key) == freeze(anomaly.key)), None)
+    if rows is None:
+        return [], []
+    at = int(history.columns.invoke[rows].searchsorted(wrong.begins[1]))
+    before, after = rows[max(0, at - _AROUND_MAX) : at], rows[at : at + _AROUND_MAX]
+    return [history.operation(row) for row in before], [history.operation(row) for row in after]
+
+
+def _last_grant(before: Sequence[Operation]) -> list[Operation]:
+    """Return the last grant of a lock, and the last thing that its process did with that lock."""
+    grants = [each for each in before if each.answer and each.invocation.f in _GRANTS]
+    if (grant := max(grants, key=lambda each: each.end_ns, default=None)) is None:
+        return []
+    own = [each for each in before if each.invocation.process == grant.invocation.process and each.row > grant.row]
+    return [grant, *[each for each in own if each.invocation.f not in _GRANTS][-1:]]
+
+
+def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:
+    """Return the last operation on a register that succeeded before the wrong read began, with another value."""
+    if not (after and after[0].invocation.f == "read" and (answer := after[0].answer)):
+        return None
+    if any(each.invocation.f not in _OF_REGISTERS for each in (*before, *after)):
+        return None
+    done = (each for each in before if each.answer and each.end_ns <= after[0].begin_ns and _left(each) != answer.value)
+    return max(done, key=lambda each: each.end_ns, default=None)
+
+
+def _left(done: Operation) -> Any:
+    """Return the value of a register after an operation that has succeeded."""
+    invocation = done.invocation
+    if invocation.f == "cas" and isinstance(invocation.value, list | tuple) and invocation.value:
+        return invocation.value[-1]
+    return invocation.value if invocation.f == "write" or done.answer is None else done.answer.value
+
+
+def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
+    """Yield the operations that saw a value of their register, each with that value."""
+    for each in operations:
+        invocation, completion = each.invocation, each.completion
+        if each.answer and invocation.f == "read":
+            yield each, each.answer.value
+        elif each.answer and invocation.f == "cas" and isinstance(invocation.value, list | tuple) and invocation.value:
+            yield each, invocation.value[0]
+        elif completion and completion.observed is not UNSET:
+            yield each, completion.observed
+
+
+def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock) -> str:
+    """Return a sentence if the value of the last right answer is gone for good; empty if it may only have been late.
+
+    A later write may hide a value that was only late. So either the system has built on the old value, or servers
+    have restarted in between, and no node was cut off or paused when the wrong read came.
+    """
+    value, wrong, seen = _left(right), after[0], list(_seen(after))
+    if any(each == value for _, each in seen):
+        return ""
+    is_built_on = any(each.answer and each.invocation.f == "cas" and old == _left(wrong) for each, old in seen)
+    between = [
+        each for each in faults if each.inject_ns <= wrong.end_ns and (each.end_ns or wrong.end_ns) >= right.end_ns
+    ]
+    apart = (each for each in between if each.has(Effect.CUTS_LINKS) or each.has(Effect.PAUSES))
+    is_apart = any((each.end_ns or wrong.end_ns) >= wrong.begin_ns for each in apart)
+    if is_built_on or (any(each.has(Effect.RESTARTS) for each in between) and not is_apart):
+        at = f" at {words.moment(right.end_ns, clock)}" if clock.unit else ""
+        return f"The value was {words.cut(words.full_text(value), 40)}{at}. That write is lost: no later answer has it."
+    return ""
