@@ -43,21 +43,15 @@ def of_runs(row, outcomes, words, replays=()):
     return Result(words[1], f"in {', '.join(amounts)}") if amounts else Result(NOT_RUN)
 
 
-def of_system(row, rows, searches, minutes, fixed_minutes):
-    """Return the results of the bad and the fixed version. A search ends early when it has found all its `rows`."""
-    left = [each for each in rows if (each.system, each.bad) == (row.system, row.bad)]
-
-    def is_enough(outcome):
-        left[:] = [each for each in left if not each.fits.are_in(outcome)]
-        return not left
-
+def of_system(row, searches, minutes):
+    """Return the results of the bad and the fixed version."""
     try:
-        outcomes = searches.search(row, row.bad, minutes, is_enough)
+        outcomes = searches.search(row, row.bad, minutes)
     except HarnessError as error:
         return not_run(error), Result(NOT_RUN)
     bad, found = of_runs(row, outcomes, (FOUND, "not found")), first_fit(row, outcomes)
     try:
-        outcomes = searches.search(row, row.fixed, fixed_minutes)
+        outcomes = searches.search(row, row.fixed, minutes)
         return bad, of_runs(row, outcomes, (ACCUSED, "clean"), searches.replay(row, found[-1]) if found else ())
     except HarnessError as error:
         return bad, not_run(error)
@@ -72,15 +66,15 @@ def of_library(row, version, words, store, minutes):
     return Result(words[not tests.show(row)], f"in {tests.minutes:.1f} min") if tests else Result(NOT_RUN)
 
 
-def measure(row, rows, searches, minutes, fixed_minutes):
+def measure(row, searches, minutes):
     """Return the results of a row's bad and fixed version."""
     if row.system:
-        return of_system(row, rows, searches, minutes, fixed_minutes)
+        return of_system(row, searches, minutes)
     if row.library:
         bad = of_library(row, row.bad, (FOUND, "not found"), searches.store, minutes)
         if bad.word.startswith(NOT_RUN):
             return bad, Result(NOT_RUN)
-        return bad, of_library(row, row.fixed, (ACCUSED, "clean"), searches.store, fixed_minutes)
+        return bad, of_library(row, row.fixed, (ACCUSED, "clean"), searches.store, minutes)
     return Result(f"{NOT_RUN}:", "kingslayer has no such system"), Result(NOT_RUN)
 
 
@@ -99,15 +93,15 @@ def report(results):
 @click.command()
 @click.argument("names", nargs=-1)
 @click.option("--minutes", default=20.0, show_default=True, help="Processor time for each version; 0 only reports.")
-@click.option("--fixed-minutes", type=float, help="Another time for the fixed versions.")
 @click.option("--jobs", default=2 * len(os.sched_getaffinity(0)), type=click.IntRange(1), help="Runs at a time.")
 @click.option("--scheduler", default="", metavar="ADDRESS", help="The workers of this dask scheduler do the runs.")
 @click.option("--seed", default=0, help="Of the first run. Another one begins new searches.")
 @click.option("--store", default=Path("store/known-bugs"), show_default=True, type=click.Path(path_type=Path))
-def main(names, minutes, fixed_minutes, jobs, scheduler, seed, store):
-    """Give each version the general search of `kingslayer hunt`, and say which bugs it finds. It resumes.
+def main(names, minutes, jobs, scheduler, seed, store):
+    """Give each version the same time with the search of `kingslayer hunt`, and say which bugs it finds.
 
-    NAMES are rows, such as etcd-14370, or projects, such as etcd. The exit code is 1 if a fixed version is accused.
+    It resumes. NAMES are rows, such as etcd-14370, or projects, such as etcd.
+    The exit code is 1 if a fixed version is accused.
     """
     every = read_rows()
     chosen = {name: [row for row in every if f"{row.name}-".startswith(f"{name}-")] for name in names}
@@ -121,8 +115,7 @@ def main(names, minutes, fixed_minutes, jobs, scheduler, seed, store):
     searches = Searches(
         store, Place(jobs, scheduler), "netns", seed
     )  # the time of servers in containers is not counted
-    times = (minutes, minutes if fixed_minutes is None else fixed_minutes)
-    results = [(row, *measure(row, rows, searches, *times)) for row in rows]
+    results = [(row, *measure(row, searches, minutes)) for row in rows]
     print(report(results))
     sys.exit(any(fixed.word == ACCUSED for _, _, fixed in results))
 

@@ -47,11 +47,11 @@ class Searches(NamedTuple):
     backend: str
     seed: int
 
-    def search(self, row, version, minutes, is_enough=lambda outcome: False):
-        """Return the runs on a version, after adding more until they took `minutes` of processor time.
+    def search(self, row, version, minutes):
+        """Return the runs on a version that began within `minutes` of processor time, after adding those that lack.
 
-        Args:
-            is_enough: gets each run, old or new, and says whether no more are needed.
+        Runs beyond that time do not count, so each version has the same time whatever earlier calls gave it.
+        With 0 minutes, it returns all runs so far.
 
         Raises:
             HarnessError: the version cannot be installed, or does not run.
@@ -59,10 +59,9 @@ class Searches(NamedTuple):
         """
         hunt = Hunt(f"{row.system}:{version}", values={"backend": self.backend, "options": row.options})
         with self._journal(hunt.system, hunt) as (store, journal):
-            is_done = any(map(is_enough, journal.outcomes))
 
             def is_over():
-                return is_done or minutes_of(journal.outcomes) >= minutes
+                return minutes_of(journal.outcomes) >= minutes
 
             if not is_over():
                 chooser = Chooser(hunt, self.place)
@@ -70,9 +69,9 @@ class Searches(NamedTuple):
                     asyncio.run(system_of(chooser.base).install())
                 with self._pool(store) as pool:
                     for outcome in search(chooser, pool, journal, is_over):
-                        is_done = is_enough(outcome) or is_done
                         print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
-            return journal.outcomes
+            runs = journal.outcomes
+            return [each for at, each in enumerate(runs) if not minutes or minutes_of(runs[:at]) < minutes]
 
     def replay(self, row, found):
         """Return REPLAYS runs of the fixed version, with the settings and the faults of the run that found the bug."""

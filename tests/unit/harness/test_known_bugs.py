@@ -93,7 +93,7 @@ def test_only_a_verdict_of_an_example_counts():
 
 
 def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
-    """It ends with its processor time, or when it has found enough."""
+    """It ends with its processor time. What an earlier call has added beyond that time does not count."""
     monkeypatch.setattr(
         "kingslayer.harness.batch.local_executor.LocalExecutor.run", lambda _, config: replace(stale, config=config)
     )
@@ -103,4 +103,4 @@ def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
         return [each.config.seed for each in searches.search(ROW, "1", *limits)]
 
     assert [seeds(0), seeds(1), seeds(1.5)] == [[], [0, 1], [0, 1, 2]]
-    assert seeds(99, lambda outcome: outcome.config.seed == 4) == [0, 1, 2, 3, 4]
+    assert [seeds(1), seeds(0)] == [[0, 1], [0, 1, 2]]
