@@ -71,7 +71,7 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
         system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
     )
     place, tell = Place(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
-    with progress.shown():
+    with progress.shown(seconds):
         results = run.run_hunt(chosen, seconds, store, tell, place=place, to=flags["to"], known_file=flags["known"])
     if as_json:
         say(msgspec.json.encode(results).decode())

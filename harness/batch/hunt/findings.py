@@ -34,7 +34,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         kinds: of its anomalies. The test is for the first one.
         message, place: of the first one; see Identity.
-        faults: the families that were left. Empty if none was, or if that is not known.
+        faults: those that were left, such as "pause (the leader)". Empty if none was, or if that is not known.
         store: the folder of the run that was repeated.
         rates: sentences that say how often the anomaly came again, or why that is unknown.
         test: the file of the regression test; "" if there is none.
@@ -90,10 +90,11 @@ def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[G
 
 def _unexplained(sightings: Sequence[Sighting], tried: Tried) -> list[Sighting]:
     same = [each for each in sightings if each.identity.matches(tried.identity)]
+    families = {each.split()[0] for each in tried.faults}
     seeds = {
         each.outcome.config.seed
         for each in same
-        if tried.message or {*tried.faults} <= each.tags or each.outcome.summary.store == tried.store
+        if tried.message or families <= each.tags or each.outcome.summary.store == tried.store
     }
     return [
         each

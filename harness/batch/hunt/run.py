@@ -38,6 +38,9 @@ SHRINK_SHARE: Final = 0.25
 SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
 """Each group of findings gets that share of the time for shrinking, all of them together at most half."""
+FIRST_S_MIN: Final = 5.0
+"""The first group gets so long even if the time is over: enough to begin one run, so that the hunt can end with a test."""
+LATER_S_MIN: Final = 1.0
 TRIED: Final = "tried.json"
 WHY_CHARS_MAX: Final = 200
 
@@ -134,11 +137,14 @@ class _Hunting:
         """Shrink one run of each group, as long as there is time. Return False if a signal came."""
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
-            if left_s <= 0 and self._tried:
+            if left_s < LATER_S_MIN and self._tried:
                 later = f"The time was over. To get a test: kingslayer shrink {command_line([left[0].store])}"
                 self._tried.append(Tried.of(left[0], [later]))
                 continue
-            seconds = min(SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0.001))
+            seconds = min(
+                SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), FIRST_S_MIN * (not self._tried))
+            )
+            progress.begin(f"shrinking: {left[0].identity}")
             if (one := _try(left[0], seconds, to, self._place, self._tell)) is None:
                 return False
             self._tried.append(one)
@@ -174,10 +180,10 @@ def _require_writable(folder: Path) -> None:
 def _try(group: Group, seconds: float, to: Path, place: Place, tell: Callable[[str], None]) -> Tried | None:
     """Repeat and shrink the run of a group, and write its test. Return None if a signal came."""
     try:
-        found = shrink(Path(group.store), to, tell, kind=group.identity.kind, minutes=seconds / 60, **place._asdict())
+        found = shrink(Path(group.store), to, tell, kind=group.identity, minutes=seconds / 60, **place._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests
         return Tried.of(group, [f"It could not be repeated: {error.message}"])
     if found.is_stopped:
         tell(f"the test for the smallest run so far: {found.test}")
         return None
-    return Tried.of(group, found.rates, str(found.test or ""))
+    return Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])

@@ -218,8 +218,8 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
     kinds = []
 
     def shrink(*_, kind, **__):
-        kinds.append(kind)
-        return Shrunk(["often"], Path(f"{kind}.py"), is_stopped=len(kinds) == 2)
+        kinds.append(kind.kind)
+        return Shrunk(["often"], Path(f"{kind.kind}.py"), is_stopped=len(kinds) == 2)
 
     monkeypatch.setattr(run, "shrink", shrink)
     assert not hunt(10).is_finished
@@ -258,7 +258,7 @@ def test_a_run_without_the_faults_of_a_shrunk_one_has_another_cause():
 
     sightings = [seen(1, "pause", "kill"), seen(2, "pause"), seen(3, "power")]
     (first,) = groups(sightings)
-    assert [each.store for each in groups(sightings, [Tried.of(first, [], faults=["pause"])])] == ["3"]
+    assert [each.store for each in groups(sightings, [Tried.of(first, [], faults=["pause (the leader)"])])] == ["3"]
     assert groups(sightings, [Tried.of(first, [])]) == []
 
 
@@ -273,8 +273,8 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
 
     monkeypatch.setattr(run, "shrink", shrink)
     monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
-    results = hunt(16)
-    assert (sum(results.verdicts.values()), spent_s) == (8, [4, 4])
+    results = hunt(24)
+    assert (sum(results.verdicts.values()), spent_s) == (12, [6, 6])
     assert [bool(each.test) for each in results.tried] == [True, True, False]
     assert f"kingslayer shrink {results.tried[2].store}" in results.tried[2].rates[0]
 
