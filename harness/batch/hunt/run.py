@@ -39,7 +39,7 @@ SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
 """Each group of findings gets that share of the time for shrinking, all of them together at most half."""
 FIRST_S_MIN: Final = 5.0
-"""The first group gets so long even if the time is over: enough to begin one run, so that the hunt can end with a test."""
+"""The first group gets so long even if the time is over. That is enough to begin a run, and so to write a test."""
 LATER_S_MIN: Final = 1.0
 TRIED: Final = "tried.json"
 WHY_CHARS_MAX: Final = 200
@@ -138,9 +138,8 @@ class _Hunting:
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
             if left_s < LATER_S_MIN and self._tried:
-                later = f"The time was over. To get a test: kingslayer shrink {command_line([left[0].store])}"
-                self._tried.append(Tried.of(left[0], [later]))
-                continue
+                self._tried += _left_for_later(left, self._tried)
+                break
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), FIRST_S_MIN * (not self._tried))
             )
@@ -159,6 +158,15 @@ class _Hunting:
             system = outcomes[0].combination[0]
             results = replace(results, untested=[f"{system} ({judged} of {amount(len(outcomes), 'run')})"])
         return HuntResults(**asdict(results), tried=self._tried)
+
+
+def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
+    """A shrinking that ran out of time leaves faults that do not matter. So a tried identity is no further finding."""
+    return [
+        Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
+        for each in left
+        if not any(each.identity.matches(one.identity) for one in tried)
+    ]
 
 
 def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:

@@ -44,6 +44,7 @@ def folder(tmp_path, monkeypatch):
     """An empty working folder, and a clock by which each run takes one second."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes))
+    monkeypatch.setattr(run, "median", lambda seconds: 0)  # of the real lengths of runs
 
 
 def chosen(hunt, count):
