@@ -13,6 +13,7 @@ from kingslayer.history.op import LOG, Op
 from kingslayer.history.verdict import Anomaly
 
 NIL = "panic: runtime error: invalid memory address or nil pointer dereference"
+INDEX = "panic: runtime error: index out of range [3] with length 2"
 GO = (
     NIL + "\n[signal SIGSEGV: segmentation violation code=0x1 addr=0x8 pc=0x9b]\n\ngoroutine 191 [running]:\n"
     "panic({{0xe1, 0xc0}})\n\t/go/src/runtime/panic.go:770 +0x132\n"
@@ -77,7 +78,7 @@ def test_one_panic_does_not_hide_another():
         ("7:M 31 Jan 2025 23:59:59.006 # failed", "9:S 01 Feb 2025 00:00:00.100 # failed", True),
         ('{"ts":"1","msg":"no entry","id":"a"}', '{"ts":"2","msg":"no entry","key":"b"}', True),
         ('{"ts":"1","msg":"no entry"}', '{"ts":"1","msg":"no snapshot"}', False),
-        (NIL, "panic: runtime error: index out of range [3] with length 2", False),
+        (NIL, INDEX, False),
     ],
 )
 def test_numbers_and_names_are_no_part_of_a_message(one, other, is_same):
