@@ -175,7 +175,8 @@ def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
     found = dict.fromkeys(f"{each.identity}{' (known)' * each.is_known}" for each in seen)
-    return f"{what}, {summary.ops.ok:,} ok: {cut(', '.join(found) or outcome.why(), WHY_CHARS_MAX)}".removesuffix(": ")
+    why = ", ".join(found) or outcome.why().partition("\n")[0]
+    return f"{what}, {summary.ops.ok:,} ok: {cut(why, WHY_CHARS_MAX)}".removesuffix(": ")
 
 
 def _require_writable(folder: Path) -> None:
