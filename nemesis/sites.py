@@ -18,6 +18,8 @@ END: Final = "the end of the call"
 AWAIT: Final = "the await in "
 """How the places begin at which an async call waits. All others are just before a request."""
 
+MISSES_MAX: Final = 2
+"""No fault waits for a site any more after so many waits in vain, unless one has hit it."""
 STEADY_SHARE: Final = 0.25
 """A site is in steady use if it has at least this many visits for each successful call of its method."""
 
@@ -76,6 +78,7 @@ class Sites:
         self._visits, self._successes = Counter[str](), Counter[str]()
         self._turns: dict[str, Counter[str]] = defaultdict(Counter)
         self._hit: set[str] = set()
+        self._misses = Counter[str]()
 
     def passed(self, method: str, places: Iterable[str], has_succeeded: bool) -> None:
         """Note the places of one call."""
@@ -85,6 +88,7 @@ class Sites:
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
         """Note that a fault has waited for a site. A miss counts too, because some code runs only once."""
         self._turns[action][site] += 1
+        self._misses[site] += not is_hit
         self._hit |= {site} if is_hit else set()
 
     def is_steady(self, site: str) -> bool:
@@ -98,7 +102,7 @@ class Sites:
         known = {
             name: Site(visits, visits * self.is_steady(name), turns[name], frozenset([action][: turns[name]]))
             for name in self._usable(cancels)
-            if (visits := self._visits[name])
+            if (visits := self._visits[name]) and (name in self._hit or self._misses[name] < MISSES_MAX)
         }
         rare, *steady, _ = stages(known, action, 1, salt)
         due = tuple(name for name in known if name not in rare.but)

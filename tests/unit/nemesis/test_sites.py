@@ -34,6 +34,14 @@ def test_a_place_that_did_not_come_again_is_told():
     assert (sites.choose("kill", False, "").rare, sites.never_hit([False])[0]) == ((), RARE)
 
 
+def test_a_place_that_faults_cannot_catch_is_given_up():
+    """Each wait for it would prolong the run."""
+    sites = visited()
+    for _ in range(2):
+        sites.had_turn("pause", TAKEN, is_hit=False)
+    assert sites.choose("kill", False, "").steady == BETWEEN
+
+
 def test_only_waits_are_cancelled():
     """A call cannot be cancelled before a request."""
     assert visited().choose("cancel", True, "").steady == f"claim at {AWAIT}q.py:3"
