@@ -19,7 +19,7 @@ from tests.real.second_engine import second_engine
 
 REAL = LONG = True
 TINY = {"rounds": 1, "nodes": 1}
-ROUNDS = 5
+ROUNDS = 3
 
 
 def run_s(store: str, nodes: int, variables: dict[str, str]) -> float:
@@ -32,7 +32,7 @@ def run_s(store: str, nodes: int, variables: dict[str, str]) -> float:
     return time.perf_counter() - start
 
 
-def main(rounds: int = ROUNDS, nodes: int = 5) -> None:
+def main(rounds: int = ROUNDS, nodes: int = 3) -> None:
     """Measure both engines. The first round also builds the images, and is shown alone."""
     with tempfile.TemporaryDirectory() as store, second_engine() as host:
         engines = {"local engine": {}, "second engine": {"DOCKER_HOST": host}}

@@ -171,11 +171,11 @@ def test_an_image_survives_a_power_failure(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("on_a_mac")
 def test_a_campaign_does_its_runs_there(tmp_path: Path) -> None:
     """The rights are named once."""
-    words = ("coordinator", "--workload", "lock", "--nemesis", "partition", "--time-limit", "6", "--seeds", "2")
+    words = ("etcd", "--workload", "register", "--nemesis", "partition", "--time-limit", "6", "--seeds", "2")
     done = kingslayer(tmp_path, "campaign", *words, "--jobs", "2", *SMALL)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stderr.count("NET_ADMIN") == 1
-    assert len([*tmp_path.glob("store/coordinator-*/*/verdict.json")]) == 2
+    assert len([*tmp_path.glob("store/etcd-*/*/verdict.json")]) == 2
 
 
 @pytest.mark.parametrize(("number", "moment"), [("SIGINT", "active"), ("SIGKILL", "active"), ("SIGKILL", "starting")])
