@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import platform
 import shutil
@@ -16,6 +17,7 @@ from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.distributions import install_command
 from kingslayer.clusters.packages.debian import find_mirror
 from kingslayer.clusters.packages.sources import MIRROR, conda_client
+from kingslayer.harness.exact import images, tools
 from kingslayer.platforms import IS_LINUX, IS_POSIX
 from kingslayer.platforms.needs import GET_LINUX
 from kingslayer.text.extras import install_extra
@@ -87,6 +89,19 @@ def _on_linux() -> Iterator[Ability]:
     cpu = platform.machine()
     unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
     yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
+    yield from _exact()
+
+
+def _exact() -> Iterator[Ability]:
+    """Yield whether exact runs are possible, and what the cache has of them."""
+    if lacking := tools.lack():
+        yield Ability("--exact", lacking, "use such a machine")
+        return
+    with contextlib.suppress(ClusterError):  # the line about the cache tells it
+        count, size = images.usage()
+        qemu = f"QEMU {tools.QEMU.version} and Linux {tools.KERNEL.version} from Debian"
+        found = (count or find_mirror() or isinstance(engine.look(), str)) and f"{qemu}; {size // 10**6:,} MB of images"
+        yield _either("--exact", found, f"it needs {qemu}, and there is no apt for that", install_command("docker"))
 
 
 def _in_engine() -> str:

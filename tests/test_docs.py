@@ -175,7 +175,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(team_commands, "require", lambda _: None)
     monkeypatch.setattr(guard, "install", stop)
     monkeypatch.setattr(places, "bind", stop)
-    for name in ("check", "export", "report", "clean", "serve", "shrink", "triage", "hunt"):
+    for name in ("check", "export", "report", "clean", "serve", "shrink", "triage", "hunt", "replay"):
         monkeypatch.setattr(cli.commands[name], "callback", stop)
     for words in commands(page, "kingslayer"):
         if len(words) == 1 or any(map(PLACEHOLDER.fullmatch, words)):

@@ -94,7 +94,7 @@ class NetnsBackend(RemoteBackend):
 
         async def start(name: str, ip: str) -> RemoteNode:
             agent = await self.open_agent(AgentConnection.open(namespaces.UNSHARE, name, python=sys.executable))
-            pid, port = agent.program.pid, f"{self._bridge}-{ip.rpartition('.')[2]}"
+            pid, port = agent.program.pid, self.port_of(ip)
             link(f"link add {port} type veth peer name eth0 netns {pid}\nlink set {port} master {self._bridge} up\n")
             inside = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
             link(inside, "nsenter", f"--net=/proc/{pid}/ns/net")
@@ -105,6 +105,10 @@ class NetnsBackend(RemoteBackend):
         link(f"link add {bridge} type bridge\naddress add {harness}/24 dev {bridge}\nlink set {bridge} up\n")
         self.harness = HarnessEndpoint(harness)
         return list[Node](await self.start_nodes(map(start, names, addresses)))
+
+    def port_of(self, ip: str) -> str:
+        """Return the name of the bridge's link to a node."""
+        return f"{self._bridge}-{ip.rpartition('.')[2]}"
 
     async def down(self) -> None:
         await super().down()

@@ -33,6 +33,7 @@ class RemoteNode:
         self.folder = folder
         self.starts = 0
         self.agent = agent
+        self.environment: Mapping[str, str] = {}  # of every server, unless its system says otherwise
         self._parts: dict[str, RemotePart] = {}
 
     def __getattr__(self, name: str) -> Any:
@@ -78,7 +79,8 @@ class RemoteNode:
     ) -> int:
         image: dict[str, Any] = {"root": root._asdict(), "timeout_s": IMAGE_TIMEOUT_S} if root else {}
         logs: dict[str, Any] = {"log": log, "assertions": assertions_file(self.starts + 1)}
-        pid: int = await self.agent.call("start", argv=[*argv], env={**(env or {})}, beside=beside, **logs, **image)
+        env = {**self.environment, **(env or {})}
+        pid: int = await self.agent.call("start", argv=[*argv], env=env, beside=beside, **logs, **image)
         self.starts += 1
         return pid
 

@@ -22,7 +22,7 @@ from kingslayer.clusters.packages.installed import Installed
 from kingslayer.platforms import IS_LINUX
 
 LDD_LIMIT_S: Final = 30
-_LIBRARY: Final = re.compile(r"^\s*(?:(?P<name>\S+) => )?(?P<path>/.*) \(0x\w+\)$", re.MULTILINE)
+LIBRARY: Final = re.compile(r"^\s*(?:(?P<name>\S+) => )?(?P<path>/.*) \(0x\w+\)$", re.MULTILINE)
 _MACH_O: Final = (b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 """How a program for macOS begins: one for one CPU, and a universal one."""
 _MISSING: Final = re.compile(r"(\S+) => not found")
@@ -97,4 +97,4 @@ def _libraries(path: Path) -> dict[str, Path]:
     if missing := _MISSING.findall(done.stdout):
         what = f"{path} needs {', '.join(missing)}, which this machine lacks"
         raise UsageError(what, "install it, or set LD_LIBRARY_PATH to its folder")
-    return {Path(found["name"] or found["path"]).name: Path(found["path"]) for found in _LIBRARY.finditer(done.stdout)}
+    return {Path(found["name"] or found["path"]).name: Path(found["path"]) for found in LIBRARY.finditer(done.stdout)}

@@ -51,10 +51,10 @@ def search_within(
         UsageError: time is not virtual on this backend, or the runs are not possible as configured.
         ContractError: that run is valid when it is repeated.
     """
-    if not is_simulated(config):
+    if not (config.exact or is_simulated(config)):
         where = f"the backend {config.backend}" if config.backend else "real clusters"
-        hint = f"add --backend {SIMULATED}, or use `kingslayer campaign`"
-        raise UsageError(f"--seeds works only for simulated runs, and not for {where}", hint)
+        hint = f"add --backend {SIMULATED} or --exact, or use `kingslayer campaign`"
+        raise UsageError(f"--seeds works only for simulated and exact runs, and not for {where}", hint)
     session.check_run(config)
     verdicts = Counter[str]()
     if (found := _worst(config, seeds, time.monotonic() + seconds, verdicts, observer.phase)) is None:

@@ -168,7 +168,7 @@ def _show_progress() -> None:
 
 @click.command("export")
 @click.argument("path", type=click.Path(path_type=Path))
-@click.option("--to", required=True, metavar="FORMAT", help="jepsen-edn or parquet.")
+@click.option("--to", required=True, metavar="FORMAT", help="jepsen-edn, parquet, or exact.")
 @click.option(
     "--output",
     "target",
@@ -181,8 +181,15 @@ def _show_progress() -> None:
 def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[str, ...]) -> None:
     """Convert a history for other tools, and print the new file's path.
 
-    PATH is the folder of a run, or a history file.
+    PATH is the folder of a run, or a history file. The format exact holds an exact run, with all that
+    `kingslayer replay` needs on another machine.
     """
+    if to == "exact":
+        from kingslayer.harness.exact import export as exact
+
+        output.Console()  # shows what it waits for
+        say(one_line(str(exact.export(path, target))))
+        return
     from kingslayer.formats.detect import Choices
     from kingslayer.formats.names import Renames
     from kingslayer.harness.check import export

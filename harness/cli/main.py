@@ -45,7 +45,7 @@ _SECTIONS: Final = {
     },
     "Work with results": {
         "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage", "check": ".check:check",
-        "report": ".check:report", "export": ".check:export",
+        "replay": ".replay:replay", "report": ".check:report", "export": ".check:export",
     },
     "Add your own system": {"new": ".new:new", "try": ".trial:trial"},
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},

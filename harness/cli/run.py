@@ -32,7 +32,7 @@ from kingslayer.text.terminal import say
     "--seeds",
     metavar="N",
     type=click.IntRange(1),
-    help="With --backend simulated: try N seeds in parallel, starting at --seed, and show the first invalid run.",
+    help="With --backend simulated or --exact: try N seeds, starting at --seed, and show the first invalid run.",
 )
 @options.budget("The same as --time-limit; with --seeds, how long the whole search may take.")
 @options.STORE
@@ -212,7 +212,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
 @click.command("clean")
 @options.of_run("hosts")
 def clean(hosts: str) -> None:
-    """Remove containers, networks and folders of killed runs.
+    """Remove containers, networks and folders of killed runs, and the images of exact runs.
 
     With --hosts, remove instead what runs have left on these machines, and the systems that they have installed there.
     """
@@ -225,9 +225,11 @@ def clean(hosts: str) -> None:
         removed, kept = clean_hosts(read_hosts(hosts))
     else:
         from kingslayer.clusters.backends.leftovers import clean
+        from kingslayer.harness.exact import images
 
         output.Console()  # shows what it waits for
         removed, kept = clean()
+        removed = [*removed, *images.clean()]
     for name in removed:
         say(f"removed {name}")
     for name in kept:

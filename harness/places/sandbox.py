@@ -15,7 +15,7 @@ from kingslayer.api.protocols import Backend, System
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.options.config import RunConfig
 
-_PLACES: Final[tuple[str, ...]] = ("kingslayer.harness.places.engine.choice",)
+_PLACES: Final[tuple[str, ...]] = ("kingslayer.harness.exact.choice", "kingslayer.harness.places.engine.choice")
 """Modules with a function `sandbox_for(config, system)`, which returns a Sandbox or None. The first one is taken."""
 
 

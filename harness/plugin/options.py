@@ -21,6 +21,8 @@ _HELP: Final = {
     "--cluster-store": ("DIR", "The folder that keeps the runs."),
 }
 _ALIASES: Final = {each.pytest_flag: [f"--cluster-{each.alias}"] for each in _OF_RUNS.values() if each.alias}
+_SWITCHES: Final = {each.pytest_flag for each in _OF_RUNS.values() if each.kind is bool}
+_SWITCH: Final = {"action": "store_const", "const": "true"}
 _DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
 _MATRIX: Final = "Run each workload under each family of faults alone, and without faults."
 
@@ -31,7 +33,8 @@ def declare(parser: pytest.Parser) -> None:
     try:
         for flag, (metavar, text) in _HELP.items():
             default = f" Default: {_DEFAULTS[flag]}." if flag in _DEFAULTS else ""
-            group.addoption(flag, *_ALIASES.get(flag, ()), metavar=metavar, help=text.replace("%", "%%") + default)
+            shape: dict[str, Any] = _SWITCH if flag in _SWITCHES else {"metavar": metavar}
+            group.addoption(flag, *_ALIASES.get(flag, ()), help=text.replace("%", "%%") + default, **shape)
         group.addoption("--cluster-matrix", action="store_true", help=_MATRIX)
     except (ValueError, argparse.ArgumentError) as error:
         raise taken(error) from error

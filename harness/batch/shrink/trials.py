@@ -162,10 +162,11 @@ class PoolTrials:
         return kind_of(case.config).respelled(replace(case.config, schedule=str(path)))
 
     def _next_config(self, case: Case) -> RunConfig:
-        """A real cluster keeps its seed. A simulated one would do the same again, so it gets the following seeds."""
+        """A real cluster keeps its seed. A simulated or exact run would do the same again, so it gets others."""
         config, number = self._config(case), self._number(case)
         self._runs[number] += 1
-        return replace(config, seed=config.seed + self._runs[number] - 1) if is_simulated(config) else config
+        repeats = config.exact or is_simulated(config)
+        return replace(config, seed=config.seed + self._runs[number] - 1) if repeats else config
 
 
 _HINT: Final = "replay the stored run, or try fewer --jobs"

@@ -24,6 +24,8 @@ from kingslayer.options.option import read_values
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
 """Shorter faults, with the quiet after them, hardly disturb a cluster."""
+EXACT: Final = {"nodes": 3, "rate": 100.0}
+"""The defaults of an exact run. Its nodes and clients share one slow CPU."""
 
 
 read_options: Final = partial(read_values, OPTIONS)
@@ -42,6 +44,8 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     """
     name, version = split_system(system)
     config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
+    if config.exact:
+        config = replace(config, **{key: value for key, value in EXACT.items() if key not in values})
     if "seed" not in values:
         config = replace(config, seed=secrets.randbelow(10**6))
     if "nodes" not in values and (count := node_count(name)):

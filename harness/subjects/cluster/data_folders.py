@@ -61,11 +61,15 @@ async def _packed(node: Node, kept: Sequence[DataFile]) -> bytes:
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w:gz", compresslevel=1) as archive:
         for path, size, used_bytes in kept:
-            data = await node.read_data(path, used_bytes)
-            member = tarfile.TarInfo(f"{node.name}/{path}")
-            member.size = len(data)
-            if len(data) < size:  # the format 0.1 of sparse files, which tarfile reads and does not write
-                sparse = {"size": f"{size}", "numblocks": "2", "map": f"0,{len(data)},{size},0"}
-                member.pax_headers = {f"GNU.sparse.{key}": value for key, value in sparse.items()}
-            archive.addfile(member, io.BytesIO(data))
+            add_file(archive, f"{node.name}/{path}", await node.read_data(path, used_bytes), size)
     return output.getvalue()
+
+
+def add_file(archive: tarfile.TarFile, name: str, data: bytes, size: int) -> None:
+    """Add a file of `size` bytes that begins with `data`. The rest is a hole."""
+    member = tarfile.TarInfo(name)
+    member.size = len(data)
+    if len(data) < size:  # the format 0.1 of sparse files, which tarfile reads and does not write
+        sparse = {"size": f"{size}", "numblocks": "2", "map": f"0,{len(data)},{size},0"}
+        member.pax_headers = {f"GNU.sparse.{key}": value for key, value in sparse.items()}
+    archive.addfile(member, io.BytesIO(data))

@@ -40,7 +40,10 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     system: str
     version: str = ""
     nodes: Annotated[
-        int, Option("Number of nodes.", least=1, most=NODES_MAX, by_default="5, or all --hosts", of_cluster=True)
+        int,
+        Option(
+            "Number of nodes.", least=1, most=NODES_MAX, by_default="5; 3 if exact; or all --hosts", of_cluster=True
+        ),
     ] = 5
     workload: Annotated[str, Option("What the clients do. `kingslayer workloads` lists the choices.", "NAME")] = (
         "register"
@@ -59,7 +62,10 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         float, Option("How long the clients run operations.", "SECONDS", least=0.1, most=RUN_S_MAX)
     ] = 60.0
     concurrency: Annotated[int, Option("Number of clients.", least=1, most=CLIENTS_MAX)] = 20
-    rate: Annotated[float, Option("Operations per second of all clients together. 0: no limit.", least=0)] = 500.0
+    rate: Annotated[
+        float,
+        Option("Operations per second of all clients together. 0: no limit.", least=0, by_default="500; 100 if exact"),
+    ] = 500.0
     op_timeout_s: Annotated[
         float,
         Option(
@@ -90,6 +96,13 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             of_cluster=True,
         ),
     ] = ""
+    exact: Annotated[
+        bool,
+        Option(
+            "Run in an emulated machine, in which a seed gives the same history each time.",
+            of_cluster=True,
+        ),
+    ] = False
     hosts: Annotated[
         str,
         Option(
@@ -207,7 +220,8 @@ OPTIONS: Final = options_of(RunConfig)
 
 def pytest_words(values: Mapping[str, Any]) -> list[str]:
     """Return the arguments of pytest that give options these values."""
-    return [f"{OPTIONS[key].pytest_flag}={','.join(OPTIONS[key].texts(value))}" for key, value in values.items()]
+    given = ((OPTIONS[key], value) for key, value in values.items() if value is not False)
+    return [each.pytest_flag + ("" if value is True else f"={','.join(each.texts(value))}") for each, value in given]
 
 
 def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:

@@ -1,0 +1,33 @@
+"""The backend inside the guest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from kingslayer.api.protocols import Node
+from kingslayer.clusters.agent.processes import tool
+from kingslayer.clusters.backends.netns import NetnsBackend
+from kingslayer.clusters.backends.remote_node import RemoteNode
+from kingslayer.harness.exact.machine import Machine
+
+
+class GuestBackend(NetnsBackend):
+    """Network namespaces with the threads and the links of a machine. It lacks nothing, whatever the host lacks."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__("exact")
+        self.lacks, self._machine = {}, machine
+
+    def describe(self) -> str:
+        return f"netns in an exact guest: {self._machine}"
+
+    async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
+        nodes = await super().up(names, paths, parts)
+        for node in nodes:
+            assert isinstance(node, RemoteNode)
+            node.environment = self._machine.environment()
+        if self._machine.link_us:
+            delay = f"root netem delay {self._machine.link_us}us limit 100000"
+            tool(["tc", "-batch", "-"], "".join(f"qdisc add dev {self.port_of(node.ip)} {delay}\n" for node in nodes))
+        return nodes

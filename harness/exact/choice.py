@@ -1,0 +1,32 @@
+"""Whether a run is exact. Every run asks, so the rest of this package is imported only if it is."""
+
+from __future__ import annotations
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.protocols import System
+from kingslayer.harness.places.sandbox import Sandbox
+from kingslayer.options.config import RunConfig
+
+
+def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
+    """Return the guest of an exact run; None for any other run.
+
+    Raises:
+        UsageError: the run asks for another backend, or its system has no servers.
+        ClusterError: this host cannot do exact runs.
+    """
+    if not config.exact:
+        return None
+    if config.hosts or config.backend not in ("", "netns"):
+        other = "--hosts" if config.hosts else f"--backend {config.backend}"
+        raise UsageError(f"--exact runs the nodes in an emulated machine, so it cannot use {other}", "give one of them")
+    if "netns" not in system.backends:
+        what = f"--exact needs the backend netns, and {config.system} does not run on it"
+        raise UsageError(what, "leave out --exact; a simulated run is exact without it")
+    from kingslayer.harness.exact import tools
+
+    tools.require_host()
+    from kingslayer.harness.exact.machine import Machine
+    from kingslayer.harness.exact.place import Exact
+
+    return Exact(Machine.of_seed(config.seed))

@@ -1,0 +1,95 @@
+"""Inside a guest whose processes are stopped: adds each node's files and the stacks of its server to the run."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+import tarfile
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from kingslayer.clusters.agent.data_files import data_files
+from kingslayer.clusters.agent.processes import tool
+from kingslayer.clusters.agent.rights import SERVER
+from kingslayer.harness.places.inside import PIECE_BYTES
+from kingslayer.harness.places.messages import Ended, Piece, Recorded, encode
+from kingslayer.harness.subjects.cluster.data_folders import add_file
+
+FOLDER: Final = "frozen"
+DUMP_S: Final = 3.0
+"""How long a server gets to print its stacks, or to write its core file."""
+CORE_BYTES: Final = 512 << 20
+
+
+def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
+    """Send the run's folder, with a folder frozen/NODE for each node.
+
+    That has files.tar, threads.txt, and what SIGQUIT brings: stacks.txt of Go and Java, or else a core file.
+    """
+    time.sleep(0.05)  # until every thread has taken its SIGSTOP
+    Path("/proc/sys/kernel/core_pattern").write_text("/tmp/core.%P")  # noqa: S108
+    nodes = _nodes(runs)
+    for name, (folder, servers) in nodes.items():
+        (out := run / FOLDER / name).mkdir(parents=True)
+        with tarfile.open(out / "files.tar", "w") as archive:
+            for member, size, used_bytes in data_files(folder):
+                with open(f"{folder}/{member}", "rb") as file:
+                    add_file(archive, member, file.read(used_bytes), size)
+        (out / "threads.txt").write_text("".join(map(_threads, servers)) or "the server does not run\n")
+    for name, (_, servers) in nodes.items():
+        for pid in servers:
+            with contextlib.suppress(OSError):
+                _quit(pid, run / FOLDER / name)
+    for path in sorted(path for path in run.glob("**/[!.]*") if path.is_file()):
+        with path.open("rb") as file:
+            for offset in range(0, path.stat().st_size, PIECE_BYTES):
+                send(encode(Piece(str(path.relative_to(run)), offset, file.read(PIECE_BYTES))))
+    send(encode(Recorded(is_stopped=True, failure=None)) + encode(Ended()))
+
+
+def _nodes(runs: Path) -> dict[str, tuple[str, list[int]]]:
+    """Return each node's folder, as its agent sees it, and the processes of its server."""
+    spaces: dict[str, list[Path]] = defaultdict(list)
+    for process in sorted(Path("/proc").glob("[0-9]*"), key=lambda path: int(path.name)):
+        with contextlib.suppress(OSError):
+            spaces[os.readlink(process / "ns/net")].append(process)
+    found = {}
+    for first, *others in spaces.values():
+        # The agents start in the order of their nodes, each below an `unshare`.
+        if (first / "comm").read_text().strip() == "unshare":
+            found[first] = [int(each.name) for each in others if f"Uid:\t{SERVER}" in (each / "status").read_text()]
+    (nodes,) = runs.glob("*/nodes")
+    return {
+        f"n{rank}": (f"{first}/root{nodes}/n{rank}", servers) for rank, (first, servers) in enumerate(found.items(), 1)
+    }
+
+
+def _threads(pid: int) -> str:
+    """Return a process's command line, and the name and the system call of each of its threads."""
+    process = Path("/proc", str(pid))
+    lines = [(process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")]
+    for task in sorted((process / "task").iterdir(), key=lambda path: int(path.name)):
+        name, call = ((task / each).read_text(errors="replace").strip() for each in ("comm", "syscall"))
+        lines.append(f"  {task.name} {name}: {call}")
+    return "\n".join(lines) + "\n"
+
+
+def _quit(pid: int, out: Path) -> None:
+    with open(f"/proc/{pid}/fd/2", "rb") as log:
+        log.seek(0, os.SEEK_END)
+        resource.prlimit(pid, resource.RLIMIT_CORE, (CORE_BYTES, CORE_BYTES))
+        os.kill(pid, signal.SIGQUIT)
+        os.kill(pid, signal.SIGCONT)
+        time.sleep(DUMP_S)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGSTOP)
+        if printed := log.read():
+            with (out / "stacks.txt").open("ab") as file:
+                file.write(printed)
+    if (core := Path(f"/tmp/core.{pid}")).exists():  # noqa: S108
+        tool(["tar", "--create", "--sparse", f"--file={out / core.name}.tar", "-C", str(core.parent), core.name])

@@ -1,0 +1,152 @@
+"""The guest's first process. It sets the machine up for a job, records the run in a child, and hands out its files."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import gc
+import mmap
+import os
+import pkgutil
+import signal
+import tempfile
+import time
+from collections.abc import Callable
+from importlib import import_module
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from kingslayer.clusters import systems
+from kingslayer.clusters.agent.processes import tool
+from kingslayer.clusters.agent.volume import call
+from kingslayer.harness.exact import box, frozen
+from kingslayer.harness.exact.backend import GuestBackend
+from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.places import inside
+from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.run.store import RunFolder
+
+BOX: Final = "/dev/disk4"
+BLOCK_BYTES: Final = 4096
+READ_ONLY, MOVE = 1, 8192
+RESEED: Final = 0x5207  # RNDRESEEDCRNG
+PVPANIC: Final = "0x0011"
+
+
+def main() -> None:
+    """Import what runs need, wait to be saved and restored, and do one job. The machine ends with this process."""
+    _import_all()
+    gc.freeze()
+    _stand_still()
+    with open(BOX, "rb") as file:
+        file.seek(box.JOB_AT)
+        job = msgspec.json.decode(file.readline(), type=Job)
+    machine, runs = Machine.of_seed(job.config.seed), Path(job.cache, "kingslayer", "runs")
+    _enter_layers()
+    _become(machine, job.config.seed, runs)
+    output = os.open(BOX, os.O_WRONLY | os.O_DSYNC)
+    os.lseek(output, box.MESSAGES_AT, os.SEEK_SET)
+    is_set = _reader()
+
+    def send(line: bytes) -> None:
+        os.write(output, line)
+
+    def wants_evidence() -> bool:
+        _stand_still()  # however long the host checks, no time passes here
+        return is_set(box.KEEP_AT)
+
+    if not (child := os.fork()):
+        inside.serve(job, GuestBackend(machine), send, wants_evidence)
+        os._exit(0)
+    run = Path(tempfile.gettempdir(), "kingslayer-store", "latest")
+    if _watch(child, run):
+        frozen.hand_out(run, runs, send)
+
+
+def _import_all() -> None:
+    for package in (systems, import_module("kingslayer.workloads")):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.", lambda name: None):
+            with contextlib.suppress(Exception):  # its client library is not installed
+                import_module(module.name)
+
+
+def _stand_still() -> None:
+    """Stop the machine at this instruction, until the host lets it go on."""
+    device = next(path for path in Path("/sys/bus/pci/devices").iterdir() if PVPANIC in (path / "device").read_text())
+    with (device / "resource0").open("r+b") as file, mmap.mmap(file.fileno(), 2) as register:
+        register[0] = 1
+
+
+def _mount(source: str, path: str, kind: str, flags: int = 0, options: str = "") -> None:
+    os.makedirs(path, exist_ok=True)
+    call("mount", source.encode(), path.encode(), kind.encode(), flags, options.encode())
+
+
+def _enter_layers() -> None:
+    """Change to a writable root with all four layers. The earlier ones hide what the later ones have."""
+    _mount("run", "/run", "tmpfs", options="mode=755")
+    for slot in range(4):
+        _mount(f"/dev/disk{slot}", f"/run/{slot}", "erofs", READ_ONLY)
+    for name in ("upper", "work"):
+        os.mkdir(f"/run/{name}")
+    layers = "lowerdir=/run/1:/run/0:/run/2:/run/3,upperdir=/run/upper,workdir=/run/work"
+    _mount("root", "/run/root", "overlay", options=layers)
+    for path in ("/dev", "/proc", "/sys"):
+        _mount(path, f"/run/root{path}", "", MOVE)
+    os.chdir("/run/root")
+    _mount(".", "/", "", MOVE)
+    os.chroot(".")
+    os.mkdir("/dev/shm")  # noqa: S108
+    for path in ("/tmp", "/dev/shm"):  # noqa: S108
+        os.chmod(path, 0o1777)  # noqa: S103
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        os.symlink(f"/proc/self/fd/{number}", f"/dev/{name}")
+    os.symlink("/proc/self/fd", "/dev/fd")
+
+
+def _become(machine: Machine, seed: int, runs: Path) -> None:
+    """Give the kernel its random numbers and its scheduler, and the nodes their disk."""
+    with open("/dev/urandom", "wb", buffering=0) as random:
+        random.write(str(seed).encode())
+        fcntl.ioctl(random, RESEED)
+    _mount("debug", "/sys/kernel/debug", "debugfs")
+    Path("/sys/kernel/debug/sched/preempt").write_text(machine.preemption)
+    Path("/sys/kernel/debug/sched/base_slice_ns").write_text(str(machine.slice_us * 1000))
+    _mount("config", "/sys/kernel/config", "configfs")
+    (disk := Path("/sys/kernel/config/nullb/nodes")).mkdir()
+    by_timer = {"irqmode": 2, "completion_nsec": machine.disk_us * 1000}
+    for name, value in {"size": 8192, "blocksize": BLOCK_BYTES, "memory_backed": 1, **by_timer, "power": 1}.items():
+        (disk / name).write_text(str(value))
+    small = ["-N", "32768", "-J", "size=16", "-O", "^metadata_csum,^resize_inode,sparse_super2"]
+    tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", "/dev/nodes"])
+    _mount("/dev/nodes", str(runs), "ext4", options="noinit_itable")
+
+
+def _reader() -> Callable[[int], bool]:
+    """Return a function that tells whether a byte of the box is set now."""
+    descriptor, block = os.open(BOX, os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE)
+
+    def is_set(at: int) -> bool:
+        os.preadv(descriptor, [block], at - at % BLOCK_BYTES)
+        return bool(block[at % BLOCK_BYTES])
+
+    return is_set
+
+
+def _watch(child: int, run: Path) -> bool:
+    """Return False when the child ends. At a tick that the host has set, stop all processes and return True."""
+    is_set, epoch_s, tick = _reader(), 0.0, 0
+    while True:
+        time.sleep(max(0.0, epoch_s + tick * box.TICK_S - time.time()) if epoch_s else box.TICK_S)
+        if epoch_s and is_set(box.TICKS_AT + tick):
+            os.kill(-1, signal.SIGSTOP)
+            return True
+        if epoch_s:
+            tick += 1
+        elif record := RunFolder(run).record():
+            epoch_s = record.epoch_ns / 1e9
+        while pid := os.waitpid(-1, os.WNOHANG)[0]:  # orphans, too
+            if pid == child:
+                return False

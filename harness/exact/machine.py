@@ -1,0 +1,51 @@
+"""What a seed chooses about the guest. One fixed machine would never show some races."""
+
+from __future__ import annotations
+
+from random import Random
+
+import msgspec
+
+
+class Machine(msgspec.Struct, frozen=True, kw_only=True):
+    """The traits of a guest.
+
+    Attributes:
+        threads: how many CPUs Go, Java and Tokio believe they have. The guest has one.
+        instruction_ns: how long an instruction takes.
+        preemption: the kernel's model of preemption.
+        slice_us: how long a thread runs before another one gets its turn.
+        disk_us: how long the disk takes for a request.
+        link_us: how long a packet takes to reach a node.
+    """
+
+    threads: int
+    instruction_ns: int
+    preemption: str
+    slice_us: int
+    disk_us: int
+    link_us: int
+
+    @classmethod
+    def of_seed(cls, seed: int) -> Machine:
+        """Return the machine of a seed."""
+        choice = Random(f"machine {seed}").choice  # noqa: S311 - reproducible, not secret
+        return cls(
+            threads=choice((1, 2, 4, 4, 8)),
+            instruction_ns=choice((1, 1, 1, 2)),
+            preemption=choice(("none", "voluntary", "full")),
+            slice_us=choice((100, 750, 3000)),
+            disk_us=choice((20, 200, 1000, 3000)),
+            link_us=choice((0, 100, 500, 2000)),
+        )
+
+    def environment(self) -> dict[str, str]:
+        """Return the variables that tell servers their number of CPUs."""
+        java = f"-XX:ActiveProcessorCount={self.threads}"
+        return {"GOMAXPROCS": str(self.threads), "TOKIO_WORKER_THREADS": str(self.threads), "JDK_JAVA_OPTIONS": java}
+
+    def __str__(self) -> str:
+        return (
+            f"threads {self.threads}, {1000 // self.instruction_ns} MIPS, preemption {self.preemption}, "
+            f"time slice {self.slice_us} µs, disk {self.disk_us} µs, links {self.link_us} µs"
+        )

@@ -1,0 +1,154 @@
+"""The guest as the sandbox of a run, and exact.json, which names all that the run depends on."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+import msgspec
+
+from kingslayer.compat.format_version import stamped
+from kingslayer.harness.exact import box, emulator, run_files, system_files, tools
+from kingslayer.harness.exact.backend import GuestBackend
+from kingslayer.harness.exact.emulator import Base, Guest, Parts
+from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.places import messages
+from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.run.store import RUN
+from kingslayer.harness.signals.interrupt import Interrupted
+
+EXACT: Final = "exact.json"
+CHUNK_BYTES: Final = 1 << 20
+
+
+class Inputs(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of exact.json. Equal inputs give equal histories.
+
+    Attributes:
+        qemu: see emulator.identity.
+        job: as the guest reads it, byte for byte.
+    """
+
+    qemu: str
+    parts: Parts
+    machine: Machine
+    job: str
+
+
+def base() -> Base:
+    """Return the images that all runs of this kingslayer share, after building those that are missing."""
+    for part in (tools.QEMU, tools.KERNEL, tools.PROGRAMS):  # always all: the job records what was asked for
+        tools.files_of(part)
+    return Base(
+        kernel=system_files.kernel(),
+        initramfs=system_files.initramfs(),
+        system=system_files.system(),
+        kingslayer=system_files.own(),
+    )
+
+
+def parts_of(job: Job, shared: Base) -> Parts:
+    """Return the images of a run, made of the files that this host has now."""
+    return Parts(**msgspec.structs.asdict(shared), servers=run_files.servers(job), files=run_files.files(job))
+
+
+class Exact(Sandbox):
+    """Implements Sandbox with a guest of QEMU."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.backend, self._machine = GuestBackend(machine), machine
+
+    def describe(self) -> str:
+        return self.backend.describe()
+
+    def enter(self) -> None:
+        emulator.require_memory()
+        self._base = base()
+        emulator.booted(self._base)
+
+    @asynccontextmanager
+    async def started(self, job: Job) -> AsyncIterator[GuestProgram]:
+        parts, line = await asyncio.to_thread(parts_of, job, self._base), msgspec.json.encode(job).decode()
+        async with running(Inputs(qemu=emulator.identity(), parts=parts, machine=self._machine, job=line)) as program:
+            yield program
+
+
+@asynccontextmanager
+async def running(inputs: Inputs, until_s: float | None = None) -> AsyncIterator[GuestProgram]:
+    """Let a guest do a run. With `until_s`, it freezes at that time of the history."""
+    with emulator.restored(inputs.parts, inputs.machine.instruction_ns) as guest:
+        os.pwrite(guest.box.fileno(), f"{inputs.job}\n".encode(), box.JOB_AT)
+        if until_s is not None:
+            os.pwrite(guest.box.fileno(), box.SET, box.TICKS_AT + round(until_s / box.TICK_S))
+        guest.ask("cont")
+        yield GuestProgram(guest, inputs)
+
+
+class GuestProgram:
+    """Implements Program with the box of a guest. It adds exact.json to the files that the guest sends."""
+
+    pid = 0
+
+    def __init__(self, guest: Guest, inputs: Inputs) -> None:
+        self._guest, self._inputs = guest, inputs
+        self._lines: deque[bytes] = deque()
+        self._unfinished, self._at = b"", box.MESSAGES_AT
+        self._is_stopped = self._has_history = self._is_recorded = self._is_wanted = False
+
+    def write(self, data: bytes) -> None:
+        self._is_stopped |= data == messages.STOP and not self._is_recorded
+        self._is_wanted |= data == messages.KEEP
+
+    async def readline(self) -> bytes:
+        """Return the guest's next message.
+
+        Raises:
+            ClusterError: the guest has ended, hangs, or has run out of memory.
+            Interrupted: a signal came before there was a history.
+        """
+        while not self._lines:
+            if self._is_stopped:  # a guest needs no healing, and would take long for it
+                if not self._has_history:
+                    raise Interrupted("stopped before the first second of the run was over")
+                return messages.encode(messages.Recorded(is_stopped=True, failure=None))
+            if not self._read():
+                if self._is_wanted and not self._guest.is_running():
+                    self._is_wanted = False
+                    os.pwrite(self._guest.box.fileno(), box.SET, box.KEEP_AT)
+                    self._guest.ask("cont")
+                self._guest.check(self._at)
+                await asyncio.sleep(emulator.POLL_S)
+        return self._lines.popleft()
+
+    def _read(self) -> bool:
+        """Take what is new in the box, and return whether there was any. The box has zeros where nothing is yet."""
+        descriptor = self._guest.box.fileno()
+        if os.pread(descriptor, 1, self._at) in (b"\0", b""):
+            return False
+        data = os.pread(descriptor, CHUNK_BYTES, self._at).partition(b"\0")[0]
+        self._at += len(data)
+        *lines, self._unfinished = (self._unfinished + data).split(b"\n")
+        for line in lines:
+            self._lines.append(line + b"\n")
+            match messages.decode(line):
+                case messages.Begun():
+                    content = msgspec.json.format(stamped(self._inputs), indent=2) + b"\n"
+                    self._lines.append(messages.encode(messages.Piece(EXACT, 0, content)))
+                case messages.Piece(name):
+                    self._has_history |= name == RUN
+                case messages.Recorded():
+                    self._is_recorded = True
+        return True
+
+    async def close(self, timeout_s: float) -> None:
+        """Do nothing: the guest ends with its sandbox."""
+
+    def last_words(self) -> str:
+        return ""
+
+    def descriptors(self) -> list[int]:
+        return []

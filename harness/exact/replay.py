@@ -1,0 +1,203 @@
+"""Does an exact run again from its stored inputs, and compares the two histories."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+from contextlib import AbstractAsyncContextManager, chdir
+from itertools import zip_longest
+from pathlib import Path
+from typing import Any, Final, NamedTuple, NoReturn
+
+import msgspec
+
+from kingslayer.api.errors import HarnessError, HistoryError, InternalError, UsageError
+from kingslayer.compat.format_version import decoded
+from kingslayer.harness.exact import box, emulator, frozen, images, place
+from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
+from kingslayer.harness.places.caller import SandboxedRun
+from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.run.judge import Criteria
+from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.runner import Subject
+from kingslayer.harness.run.store import HISTORY, RunFolder
+from kingslayer.harness.signals import interrupt
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.history.op import END, RUN, Op
+from kingslayer.options.config import RunRecord
+from kingslayer.options.limits import cut
+
+PARTS: Final = {
+    "kernel": "the guest's kernel",
+    "initramfs": "the guest's initramfs",
+    "system": "the guest's Python or its libraries",
+    "kingslayer": "kingslayer",
+    "servers": "the server's binary",
+    "files": "your files",
+}
+
+
+class Stored(NamedTuple):
+    """An exact run in a folder."""
+
+    folder: RunFolder
+    record: RunRecord
+    inputs: Inputs
+    job: Job
+    history: bytes
+
+
+def read(path: Path) -> Stored:
+    """Return the exact run in a folder.
+
+    Raises:
+        UsageError: it is no exact run.
+        HistoryError: its files are damaged.
+    """
+    folder = RunFolder(path.resolve())
+    if not path.is_dir() or (record := folder.record()) is None:
+        raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
+    if not record.config.exact:
+        hint = f"repeat its faults with `{record.config.command()}`; only a run with --exact repeats its history"
+        raise UsageError(f"{path} is not an exact run", hint)
+    try:
+        with folder.open(EXACT) as file, folder.open(HISTORY) as history:
+            inputs = decoded(file.read(), Inputs, path / EXACT)
+            return Stored(folder, record, inputs, msgspec.json.decode(inputs.job, type=Job), history.read())
+    except (OSError, ValueError, RecursionError) as error:
+        raise HistoryError(f"{path} is damaged: {error}", "get an intact copy of the run") from None
+
+
+def require_images(stored: Stored) -> None:
+    """Make sure that the cache has the images of a run. Those that it lacks are built from the files of this host.
+
+    Raises:
+        UsageError: these files differ from those of the run.
+    """
+    if _missing(stored):
+        with chdir(stored.job.folder if os.path.isdir(stored.job.folder) else "."):
+            base = place.base()
+            if all(map(os.path.exists, (*stored.job.server_files, *stored.job.user_files))):
+                place.parts_of(stored.job, base)
+    if missing := _missing(stored):
+        hint = "replay an export from the machine that did the run, or do a new run with --exact"
+        raise UsageError(f"the cache lacks images of the run, and these differ here: {'; '.join(missing)}", hint)
+
+
+def _missing(stored: Stored) -> list[str]:
+    return [what for part, what in PARTS.items() if not images.cached(getattr(stored.inputs.parts, part))]
+
+
+def replay(stored: Stored, store: Path, observer: Observer, until_s: float | None = None) -> tuple[Result, str]:
+    """Do a run again, and return its result with a sentence about the comparison.
+
+    Args:
+        stored: the original.
+        store: keeps the replay.
+        observer: receives the progress, and the verdict.
+        until_s: the time of the history at which the guest freezes, and hands out the state of the nodes.
+
+    Raises:
+        UsageError: the images are gone, or the run has no such time.
+        InternalError: the histories differ.
+    """
+    original = recorded(stored.history)
+    if until_s is not None and until_s > (end_s := _last(original).time / 1e9) - box.TICK_S:
+        raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.1f} s", "give an earlier time")
+    require_images(stored)
+    observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
+    if (qemu := emulator.identity()) != stored.inputs.qemu:
+        observer.warn(f"QEMU differs, so the replay may, too: the run had {stored.inputs.qemu}, and this is {qemu}")
+    sandbox = _Again(msgspec.structs.replace(stored.inputs, qemu=qemu), until_s)
+    sandbox.enter()
+    run = SandboxedRun(_Judged(stored.record), store, observer, Stop())
+
+    async def whole() -> Result:
+        with interrupt.stopped_by_signals(run.stop, observer.warn, math.inf):
+            return await run.execute_in(sandbox, stored.job)
+
+    result = interrupt.run(whole())
+    with result.folder.open(HISTORY) as file:
+        again = file.read()
+    if result.summary.interrupted and not (result.folder.path / frozen.FOLDER).exists():
+        raise interrupt.Interrupted("the replay was stopped, so it was not compared")
+    return result, compare(original, recorded(again), is_same_qemu=qemu == stored.inputs.qemu, until_s=until_s)
+
+
+def recorded(history: bytes) -> list[bytes]:
+    """Return the complete lines of a history."""
+    return history.split(b"\n")[:-1]
+
+
+def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, until_s: float | None = None) -> str:
+    """Return a sentence that says how far two histories are identical.
+
+    A frozen replay has only the beginning, and so has an original that a signal has ended.
+
+    Raises:
+        UsageError: they differ, and so does QEMU.
+        InternalError: they differ for no such reason.
+    """
+    last = _last(original)
+    is_whole = (last.process, last.f) == (RUN, END)
+    if until_s is not None:
+        original = original[: max(1, len(again))]
+    if not is_whole:
+        again = again[: len(original)]
+    for index, (was, now) in enumerate(zip_longest(original, again)):
+        if was != now:
+            raise _parted(index, was, now, is_same_qemu=is_same_qemu)
+    if until_s is not None:
+        return f"identical in the {len(again):,} events that were on disk at {until_s:g} s"
+    if not is_whole:
+        return f"identical in the {len(again):,} events that the run had recorded when it was stopped"
+    digest = hashlib.sha256(b"".join(line + b"\n" for line in again)).hexdigest()
+    return f"identical: all {len(again):,} events, SHA-256 {digest[:16]}"
+
+
+def _parted(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
+    texts = ["the end" if line is None else cut(line.decode(errors="replace"), 200) for line in (was, now)]
+    what = f"the replay parts from the run at event {index}: it has {texts[1]}, and the run has {texts[0]}"
+    if not is_same_qemu:
+        return UsageError(what, "QEMU differs from that of the run; do a new run with --exact")
+    return InternalError(what, "this is a bug of kingslayer, not of the system; please report it with an export")
+
+
+def _last(lines: list[bytes]) -> Op:
+    try:
+        return msgspec.json.decode(lines[-1], type=Op)
+    except (IndexError, ValueError):
+        raise HistoryError("the run's history is empty or damaged", "get an intact copy of the run") from None
+
+
+class _Again(place.Exact):
+    def __init__(self, inputs: Inputs, until_s: float | None) -> None:
+        super().__init__(inputs.machine)
+        self._inputs, self._until_s = inputs, until_s
+
+    def enter(self) -> None:
+        emulator.require_memory()
+        emulator.booted(self._inputs.parts)
+
+    def started(self, job: Job) -> AbstractAsyncContextManager[GuestProgram]:  # type: ignore[override]
+        return place.running(self._inputs, self._until_s)
+
+
+class _Judged(Subject):
+    """The subject of a replay on this host, which may have neither the system nor its description."""
+
+    def __init__(self, record: RunRecord) -> None:
+        self.config, self._name = record.config, record.name
+
+    def name(self) -> str:
+        return self._name
+
+    def criteria(self, record: RunRecord) -> Criteria:
+        return criteria(record)
+
+    def running(self, *_: Any) -> NoReturn:
+        raise AssertionError("the guest runs it")
+
+    client = generator = running

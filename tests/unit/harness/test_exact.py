@@ -1,0 +1,257 @@
+"""Exact runs, as far as no emulator is needed. tests/soak/test_exact_runs.py has those that start one."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import io
+import os
+import tarfile
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from kingslayer.api.errors import ClusterError, HistoryError, InternalError, UsageError
+from kingslayer.harness.exact import box, emulator, export, images, replay, system_files
+from kingslayer.harness.exact.emulator import Parts
+from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
+from kingslayer.harness.places import messages
+from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.run.observer import Quiet
+from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.session import check_run
+from kingslayer.history.op import Op
+from kingslayer.options.config import RunConfig, RunRecord, pytest_words
+
+
+@pytest.fixture(autouse=True)
+def cache(tmp_path, monkeypatch):
+    """An empty cache."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+def image(content: bytes) -> str:
+    """Return the name of an image with this content, which is in the cache now."""
+
+    def build(folder: Path) -> Path:
+        (folder / "image").write_bytes(content)
+        return folder / "image"
+
+    return images.once("an image", {"": content}, build)
+
+
+def lines(*values: int) -> list[bytes]:
+    """Return the lines of a history with one write of each value, and its end."""
+    events = [Op(at, at * 10**9, 0, "invoke", "write", value=value) for at, value in enumerate(values)]
+    return [*map(msgspec.json.encode, [*events, Op(len(events), len(events) * 10**9, "run", "ok", "end")])]
+
+
+def inputs(config: RunConfig) -> Inputs:
+    """Return the inputs of a run with six small images."""
+    job = msgspec.json.encode(Job(config, "/", "/cache", (), (), (), b"")).decode()
+    parts = Parts(**{name: image(name.encode() * 1000) for name in Parts.__struct_fields__})
+    return Inputs(qemu="10.0", parts=parts, machine=Machine.of_seed(1), job=job)
+
+
+def stored_run(store: Path, *, exact: bool = True) -> Path:
+    """Return the folder of a run."""
+    folder, config = RunFolder.create(store, "etcd"), RunConfig(system="etcd", exact=exact)
+    folder.write_json(RUN, RunRecord(config=config, name="etcd", started="now"))
+    folder.write_json(EXACT, inputs(config))
+    folder.write(HISTORY, b"\n".join([*lines(1, 2, 3), b""]))
+    return folder.path
+
+
+def test_seeds_vary_every_trait_of_the_machine():
+    """A seed always gives the same machine, and 30 seeds give several values of each trait."""
+    machines = [msgspec.structs.astuple(Machine.of_seed(seed)) for seed in range(30)]
+    assert machines == [msgspec.structs.astuple(Machine.of_seed(seed)) for seed in range(30)]
+    assert all(len(set(values)) > 1 for values in zip(*machines, strict=True))
+
+
+def test_defaults_suit_the_guest_unless_they_are_given():
+    """The replay line, and that of pytest, have the option."""
+    config = configure("etcd", {"exact": True})
+    assert (config.nodes, config.rate, "--exact" in config.words()) == (3, 100, True)
+    config = configure("etcd", {"exact": True, "nodes": 5, "rate": 500.0})
+    assert (config.nodes, config.rate) == (5, 500)
+    assert "--exact" not in " ".join(configure("etcd", {"exact": False}).words())
+    assert pytest_words({"exact": True, "rate": 5.0}) == ["--cluster-exact", "--cluster-rate=5"]
+
+
+@pytest.mark.parametrize(
+    ("system", "values", "named"),
+    [("etcd", {"backend": "docker"}, "docker"), ("etcd", {"hosts": "a,b,c"}, "--hosts"), ("memory", {}, "memory")],
+)
+def test_another_place_is_refused(system, values, named, wording):
+    """Nothing is fetched before."""
+    with wording.raises(UsageError, "--exact", named):
+        check_run(configure(system, {"exact": True, **values}))
+
+
+def test_the_host_needs_no_rights_for_any_fault(monkeypatch):
+    """The guest has loop devices, whether or not this host has."""
+    monkeypatch.setattr("kingslayer.clusters.backends.namespaces.has_loop_devices", lambda: False)
+    check_run(configure("etcd", {"exact": True, "nemesis": ("power", "disk", "clock")}))
+
+
+def test_too_little_memory_is_told(tmp_path, wording):
+    """The error has both numbers."""
+    (meminfo := tmp_path / "meminfo").write_text("MemTotal: 9000000 kB\nMemAvailable: 716800 kB\n")
+    with wording.raises(ClusterError, "700", "1,500"):
+        emulator.require_memory(meminfo)
+
+
+def test_an_image_is_built_again_only_if_its_source_changes(tmp_path):
+    """Its name follows its content, and `clean` removes it."""
+    source, builds = tmp_path / "server", []
+
+    def built() -> str:
+        def build(folder: Path) -> Path:
+            builds.append((folder / "image").write_bytes(source.read_bytes()))
+            return folder / "image"
+
+        return images.once("a server", {"/server": source}, build)
+
+    source.write_text("one")
+    first = built()
+    assert (built(), len(builds)) == (first, 1)
+    os.utime(source, (1, 1))
+    assert (built(), len(builds)) == (first, 2)
+    source.write_text("two")
+    assert built() != first
+    assert images.usage()[0] == 2
+    assert images.clean()
+    assert (images.usage(), images.cached(first), images.clean()) == ((0, 0), None, [])
+
+
+def test_a_layer_has_the_files_of_its_links(tmp_path):
+    """A link within a folder stays, one to another file becomes that file, and a broken one is left out."""
+    (folder := tmp_path / "lib").mkdir()
+    for path in (folder / "a", tmp_path / "outside"):
+        path.touch()
+    for name, target in {"inner": folder / "a", "outer": tmp_path / "outside", "broken": "/nowhere"}.items():
+        (folder / name).symlink_to(target)
+    expected = {"/x": folder, "/x/a": folder / "a", "/x/inner": images.Link("a"), "/x/outer": folder / "outer"}
+    assert images.tree(folder, "/x") == expected
+
+
+def test_a_distribution_brings_what_it_requires():
+    """Jinja needs MarkupSafe. What is not installed is left out."""
+    tops = {path.split("/")[3] for path in system_files.installed(["Jinja2", "not-installed"])}
+    assert {"jinja2", "markupsafe"} == {top for top in tops if "dist-info" not in top}
+
+
+async def _read(program: GuestProgram, count: int) -> list[object]:
+    return [messages.decode(await program.readline()) for _ in range(count)]
+
+
+def test_the_box_gives_whole_lines_and_the_inputs(tmp_path):
+    """A line that is written in two parts waits for the second one. exact.json follows the run's beginning."""
+    begun, said = messages.Begun("/run"), messages.Said("x" * 5000)
+    data = messages.encode(begun) + messages.encode(said)
+
+    class Guest:
+        def check(self, said: int) -> None:
+            os.pwrite(self.box.fileno(), data[4096:], box.MESSAGES_AT + 4096)
+
+    guest, given = Guest(), inputs(RunConfig(system="etcd"))
+    with (tmp_path / "box").open("w+b") as guest.box:
+        guest.box.truncate(2 * box.MESSAGES_AT)
+        os.pwrite(guest.box.fileno(), data[:4096], box.MESSAGES_AT)
+        first, piece, last = asyncio.run(_read(GuestProgram(guest, given), 3))
+    assert (first, piece.name, msgspec.json.decode(piece.data, type=Inputs), last) == (begun, EXACT, given, said)
+
+
+def test_only_equal_histories_are_identical(wording):
+    """A frozen replay is compared with the beginning."""
+    wording(replay.compare(lines(1, 2), lines(1, 2), is_same_qemu=True), "identical", 3)
+    wording(replay.compare(lines(1, 2), lines(1, 2)[:2], is_same_qemu=True, until_s=1.5), "identical", 2, "1.5")
+    with wording.raises(InternalError, "event 1"):
+        replay.compare(lines(1, 2), lines(1, 3), is_same_qemu=True)
+
+
+@pytest.mark.parametrize("again", [lines(1, 2)[:2], [*lines(1, 2), b"{}"], []])
+def test_a_shorter_or_longer_replay_is_not_identical(again):
+    """Its end is the first event that differs."""
+    with pytest.raises(InternalError):
+        replay.compare(lines(1, 2), again, is_same_qemu=True)
+
+
+@pytest.mark.parametrize("again", [lines(1, 3)[:2], []])
+def test_a_frozen_replay_must_have_the_same_beginning(again):
+    """No events are no evidence."""
+    with pytest.raises(InternalError):
+        replay.compare(lines(1, 2), again, is_same_qemu=True, until_s=1.5)
+
+
+def test_a_difference_with_a_known_cause_is_no_bug(wording):
+    """Ctrl-C has ended the original, or QEMU is another one."""
+    wording(replay.compare(lines(1, 2)[:2], lines(1, 2, 3), is_same_qemu=True), "identical", 2)
+    with wording.raises(UsageError, "QEMU"):
+        replay.compare(lines(1), lines(2), is_same_qemu=False)
+
+
+def test_what_cannot_be_replayed_is_refused_before_a_guest_starts(tmp_path):
+    """That is a run that is not exact, a time after its end, or an exact.json that names a file outside the cache."""
+    with pytest.raises(UsageError):
+        replay.read(stored_run(tmp_path, exact=False))
+    stored = replay.read(path := stored_run(tmp_path))
+    with pytest.raises(UsageError):
+        replay.replay(stored, tmp_path, Quiet(), until_s=3.5)
+    (path / EXACT).write_text((path / EXACT).read_text().replace(stored.inputs.parts.files, "../../secret-1"))
+    with pytest.raises(HistoryError):
+        replay.read(path)
+
+
+def test_an_export_fills_an_empty_cache(tmp_path):
+    """It has the history and every image."""
+    original = replay.read(stored_run(tmp_path))
+    file = export.export(original.folder.path, None)
+    images.clean()
+    (folder := tmp_path / "unpacked").mkdir()
+    found = export.unpack(file, folder)
+    assert (found.inputs, found.history) == (original.inputs, original.history)
+    with images.opened(found.inputs.parts.servers) as opened:
+        assert opened.read(images.size_of(found.inputs.parts.servers)) == b"servers" * 1000
+
+
+def archive(name: str, kind: bytes = tarfile.REGTYPE) -> bytes:
+    """Return a compressed archive with one empty member."""
+    output, member = io.BytesIO(), tarfile.TarInfo(name)
+    member.type = kind
+    with tarfile.open(fileobj=output, mode="w:gz") as file:
+        file.addfile(member)
+    return output.getvalue()
+
+
+DAMAGES = {
+    "empty": lambda data: b"",
+    "text": lambda data: b"hello\n",
+    "cut off": lambda data: data[: len(data) // 2],
+    "wrong sum": lambda data: data[:-8] + bytes(8),
+    "other image": lambda data: gzip.compress(gzip.decompress(data).replace(b"serversservers", b"serversSERVERS")),
+    "path": lambda data: archive("../escaped"),
+    "link": lambda data: archive(RUN, tarfile.SYMTYPE),
+    "incomplete": lambda data: archive(RUN),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_or_foreign_export_is_refused(damage, tmp_path):
+    """No file is written outside of its folder, and the cache gets no wrong image."""
+    original = replay.read(stored_run(tmp_path))
+    file = export.export(original.folder.path, tmp_path / "export")
+    file.write_bytes(DAMAGES[damage](file.read_bytes()))
+    images.clean()
+    (folder := tmp_path / "unpacked").mkdir()
+    with pytest.raises(HistoryError):
+        export.unpack(file, folder)
+    assert not (tmp_path / "escaped").exists()
+    assert {path.name for path in images.folder().iterdir()} <= {
+        "lock",
+        *msgspec.structs.astuple(original.inputs.parts),
+    }
