@@ -48,7 +48,7 @@ def planned(start):
     from kingslayer.harness.run.runner import Run
     from kingslayer.harness.subjects.cluster.session import Session
 
-    def open_session(config, observer):  # a cluster is planned before anything is installed or started
+    def open_session(config, observer, **_):  # a cluster is planned before anything is installed or started
         prepared = Session.find(config).prepare(config, observer)
         raise Planned(prepared.config, prepared.schedule)
 
