@@ -140,7 +140,9 @@ def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) ->
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_unit_tests_pass(system: str, tests: str) -> None:
     """Checkers and formats give the same results everywhere."""
-    argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", tests]
+    # The imitation itself imports asyncio, and the tests of interrupts use SIGALRM.
+    chosen = "not loads_no_slow_module" + (" and not test_interrupts" if system == "windows" else "")
+    argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", chosen, tests]
     env = environment(system) | {"PYTHONUTF8": "1", "PYTHONIOENCODING": "utf-8"}  # tests read their files as UTF-8
     done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr
