@@ -30,6 +30,8 @@ class Step:
 
 def guilty(anomaly: Anomaly, spans: Sequence[Span]) -> Span | None:
     """Return the operation that the checker blames, or else the one whose answer completed the contradiction."""
+    witness = {*anomaly.witness}  # clues may have added operations, which are never to blame
+    spans = [span for span in spans if not witness.isdisjoint((span.index, span.complete_index))] or spans
     blamed = [span for span in spans if anomaly.blame and anomaly.blame.event in (span.index, span.complete_index)]
     answered = [span for span in spans if span.outcome != "info"]
     return max(blamed or answered or spans, key=_order, default=None)
