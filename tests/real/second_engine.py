@@ -30,7 +30,7 @@ dockerd --config-file daemon.json --data-root /run/own/data --host unix:///run/o
     --cgroup-parent "/$(basename "$own")" </dev/null >log 2>&1 &
 read -r _ || true
 kill $! && wait
-rm -rf /run/own/*
+rm -rf /run/own/* 2>/dev/null || true  # the engine leaves its empty data folder mounted
 find /sys/fs/cgroup -depth -type d -path "*/$(basename "$own")*" -delete
 """
 """The first process of the namespaces. When its input ends, it ends, and so do all of the engine's processes."""
