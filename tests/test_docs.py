@@ -81,7 +81,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "host": lambda path: read_hosts(str(path)),
     "runs": lambda path: series_of(read_toml(path, Night), path),
     "finding": read_known,
-    **dict.fromkeys(("server", "client", "status", "members", "digest", "actions", "upgrade"), read_described),
+    **dict.fromkeys(("server", "client", "status", "members", "digest", "actions", "upgrade", "files"), read_described),
 }
 """Of the TOML files that are no schedules, by the name of their tables."""
 

@@ -197,7 +197,7 @@ class _Judged(Subject):
     def criteria(self, record: RunRecord) -> Criteria:
         return criteria(record)
 
-    def running(self, *_: Any) -> NoReturn:
+    def running(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise AssertionError("the guest runs it")
 
     client = generator = running

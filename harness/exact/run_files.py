@@ -35,7 +35,7 @@ def files(job: Job) -> str:
     def libraries() -> Files:
         return system_files.libraries_of(filter(_is_elf, [*paths, *packages.values()]))
 
-    return images.layer("the guest's copy of your files", found | packages, libraries, system_files.SITE)
+    return images.layer("the guest's copy of your files", {**found, **packages}, libraries, system_files.SITE)
 
 
 def _at_their_paths(names: Iterable[str]) -> dict[str, Path | Link]:

@@ -3,6 +3,8 @@
 A generator is immutable. `start(random)` returns a source, which has the state of one run and takes all random choices
 from the run's seed. Whenever a worker is free, it asks the source for its next operation. The source returns a call; or
 a time at which to ask again; or None when this worker has nothing more to do. A phase ends when every worker got None.
+Generators do not see results, except `until_ok`. If an operation needs an earlier answer, the workload's client keeps
+it. `stagger` limits the rate, and does not catch up in a burst after a delay.
 
 Generators are composed. This one makes faults and a mix of operations for a minute, then one successful read:
 
