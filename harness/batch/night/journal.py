@@ -112,6 +112,14 @@ def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(path.read_bytes(), _Start, path)
-            if msgspec.convert(start.night, type(night)) == night:
+            if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night):
                 return path.parent, start.seed
     return None
+
+
+def _set_in(value: object) -> object:
+    """Return plain data without the options that are off or empty. An earlier release may not have had them."""
+    plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
+    if not isinstance(plain, dict):
+        return plain
+    return {key: _set_in(each) for key, each in plain.items() if each is not False and each != ""}
