@@ -25,6 +25,8 @@ NEED_LINUX = (
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
     "clusters/backends/ssh/*",
+    "harness/batch/hunt/headroom.py",  # only behind its can_look()
+    "harness/exact/*",
     "harness/places/engine/main.py",
     "harness/subjects/jobs/*",
     "harness/subjects/library/fork_server.py",
