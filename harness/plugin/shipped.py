@@ -22,7 +22,7 @@ from kingslayer.workloads import suite
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
 _NOT_PLAYED: Final[dict[Cause | None, str]] = {
-    Cause.FAULT_MISSED: "it did not reach {goal}",
+    Cause.FAULT_MISSED: "this did not happen: {goal}",
     Cause.TOO_FEW_OPERATIONS: "too few operations succeeded within its short timeouts",
 }
 

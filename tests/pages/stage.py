@@ -34,6 +34,7 @@ class Server(NamedTuple):
     url: str
     token: str
     pid: int
+    printed: str
 
     def of(self, folder: RunFolder) -> str:
         """Return the address of a run."""
@@ -49,8 +50,9 @@ def serving(store: Path, *options: str) -> Iterator[Server]:
         with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=errors, text=True, env=environment) as child:
             try:
                 assert child.stdout is not None
-                url, token = child.stdout.readline().split()[1].split("/?token=")
-                yield Server(url, token, child.pid)
+                printed = child.stdout.readline() + child.stdout.readline()
+                url, token = printed.split()[1].split("/?token=")
+                yield Server(url, token, child.pid, printed)
             finally:
                 child.send_signal(signal.SIGINT)
         errors.seek(0)

@@ -14,8 +14,9 @@ from click.testing import CliRunner
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli.main import cli
 from tests.pages import stage
+from tests.pages.test_samples import shows
 from tests.source import ROOT
-from tests.test_docs import tokens
+from tests.test_docs import blocks, tokens
 from tests.type_check import assert_typed
 
 
@@ -30,6 +31,7 @@ def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
         if part.type == "code_block" and part.content == "kingslayer serve\n":
             with stage.serving(tmp_path / "store") as server, urlopen(server.url) as answer:
                 assert b"stale read on key" in answer.read()
+                assert shows(server.printed, blocks(ROOT / "docs/how-to-serve.md", "text")[0])
         elif part.type == "code_block":
             done = subprocess.run(
                 part.content, shell=True, cwd=tmp_path, env=environment, capture_output=True, text=True

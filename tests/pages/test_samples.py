@@ -25,17 +25,24 @@ IN_REAL_TIME = {
     "how-to-functions.md",
     "how-to-maelstrom.md",
     "how-to-programs.md",
+    "how-to-binary.md",
+    "how-to-exact.md",
+    "how-to-jobs.md",
+    "how-to-own-system.md",
+    "how-to-pytest.md",
 }
-"""Their output depends on a race or on the machine's speed. So they belong to the soak, and numbers may differ."""
+"""Their output depends on a race or on the machine. So they belong to the soak, and numbers may differ."""
 NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
 """A file of a package that the page asks its reader to install."""
 FILES = {
-    "walkthrough.md": ("kingslayer.toml", "toml"),
-    "how-to-functions.md": ("test_queue.py", "python"),
-    "how-to-import.md": ("ops.csv", "text"),
-    "how-to-night.md": ("night.toml", "toml"),
+    "walkthrough.md": {"kingslayer.toml": "toml"},
+    "how-to-functions.md": {"test_queue.py": "python"},
+    "how-to-import.md": {"ops.csv": "text"},
+    "how-to-jobs.md": {"test_jobs.py": "python"},
+    "how-to-model.md": {"check_stack.py": "python", "history.jsonl": "json"},
+    "how-to-night.md": {"night.toml": "toml"},
 }
-"""The file that a page asks its reader to write, and the language of the first block that holds it."""
+"""The files that a page asks its reader to write, each with the language of the first block that holds it."""
 
 
 def shows(printed: str, sample: str, *, any_numbers: bool = False) -> bool:
@@ -55,8 +62,7 @@ def shows(printed: str, sample: str, *, any_numbers: bool = False) -> bool:
 def prepare(page: Path, folder: Path) -> None:
     """Put into a folder what the reader of a page has."""
     (folder / "examples").symlink_to(ROOT / "examples")
-    if page.name in FILES:
-        name, language = FILES[page.name]
+    for name, language in FILES.get(page.name, {}).items():
         (folder / name).write_text(blocks(page, language)[0])
     for version in re.findall(r"\$ install -D etcd-([\d.]+)/etcd", page.read_text()):
         (folder / f"etcd-{version}").symlink_to(Path(install(version).command[0]).parent)

@@ -24,6 +24,7 @@ from kingslayer.clusters.backends.ssh.machine import clean
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.subjects.cluster.reach import LISTENING, ports, unreachable
+from tests.pages.test_samples import shows
 from tests.real import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
 from tests.real.conftest import USUAL
 from tests.real.judged import COMMAND, judged, under
@@ -395,7 +396,7 @@ def test_clean_removes_everything(hosts: Hosts) -> None:
 
 @pytest.mark.soak
 def test_the_guide(home: Path, tmp_path: Path, hosts: Hosts) -> None:
-    """Every command of docs/how-to-ssh.md works as it stands there."""
+    """Every command of docs/how-to-ssh.md works as it stands there, and the first prints what the page shows."""
     guide = (ROOT / "docs" / "how-to-ssh.md").read_text()
     (tmp_path / "hosts.toml").write_text(guide.split("```toml\n")[1].split("```")[0])
     commands = re.findall(r"^    ((?:kingslayer|pytest) .*)$", guide, re.MULTILINE)
@@ -405,6 +406,8 @@ def test_the_guide(home: Path, tmp_path: Path, hosts: Hosts) -> None:
     for command in commands:
         done = subprocess.run(shlex.split(command), capture_output=True, text=True, cwd=tmp_path, env=environment)
         assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
+        if command == commands[0]:
+            assert shows(done.stderr + done.stdout, guide.split("```text\n")[1].split("```")[0]), done
     assert not any("kingslayer" in docker("exec", hosts[name], "ls", "/var/lib") for name in NAMES[:3])
 
 

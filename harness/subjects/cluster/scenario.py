@@ -151,7 +151,7 @@ class Reached:
                 start_ns, end_ns = min(each.inject_ns for each in came), max(each.end_ns or 0 for each in came)
                 if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= self.facts.new_leaders:
                     return Verdict(status="valid")
-        reason = f"the scenario did not reach {self.facts.reaches}, so this run says nothing about its mistake"
+        reason = f"the scenario tested nothing, because this did not happen: {self.facts.reaches}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
 
