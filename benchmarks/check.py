@@ -6,7 +6,7 @@
 Each history comes from simulated atomic registers, one for each key, so it is linearizable. The operations of the
 clients overlap, some have an unknown outcome (info), and some cas fail. A second form of it has one stale read.
 
-Measured is the check alone, on a loaded history: the median of 5, in seconds of processor time on one core, or in real
+Measured is the check alone, on a loaded history: the median of 5, in seconds of CPU time on one core, or in real
 time on several. A stale read is measured with its witness and without.
 
 With --peer, `kingslayer check` and another checker's command are timed in turns as whole processes, with Python's start
@@ -339,7 +339,7 @@ def command_line(words: Sequence[str] | None = None) -> None:
     if not any(map(shutil.which, shlex.split(given.peer or "")[:1])):
         parser.error("--peer must begin with a program that exists")
     if missing := [file for file in given.files or () if not file.is_file()]:
-        parser.error(f"{missing[0]} is no file")
+        parser.error(f"{missing[0]} is not a file")
     with tempfile.TemporaryDirectory() as folder:
         files = given.files or written(Path(folder), up_to(given.largest), given.clients)
         _peer.compare(given.peer, files, shlex.split(given.check), given.rounds, given.limit)

@@ -3,7 +3,7 @@
     python -m benchmarks.clock
 
 Five etcd nodes in network namespaces. A change is one request to the agent of a node. A clock read is `time.time_ns()`
-in a Python server, in processor time. The figures are medians, with minimum and maximum.
+in a Python server, in CPU time. The figures are medians, with minimum and maximum.
 """
 
 from __future__ import annotations

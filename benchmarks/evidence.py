@@ -46,7 +46,7 @@ def cut(path: Path) -> Path:
 
 
 def seconds(workload: str, path: Path) -> tuple[float, float, int]:
-    """Return the processor time of loading and of checking in seconds, and the number of events."""
+    """Return the CPU time of loading and of checking in seconds, and the number of events."""
     loads, checks, count = [], [], 0
     for _ in range(REPEATS):
         start = time.process_time()

@@ -2,7 +2,7 @@
 
     python -m benchmarks.forward [operations …]
 
-Without arguments it measures 1,000, 10,000 and 100,000 operations. The figures are seconds of processor time: the
+Without arguments it measures 1,000, 10,000 and 100,000 operations. The figures are seconds of CPU time: the
 median of five histories with different seeds, or one history from a million operations on. For a stale read it is the
 check + its smallest witness. The last rows have the same operations on 100 keys with 2 or 10 clients each, in real time
 on all cores.
@@ -146,7 +146,7 @@ def generate(shape: Shape, seed: int = 1) -> Operations:
 
 
 def measure(shape: Shape, histories: int) -> tuple[str, float, float]:
-    """Return the verdicts, and the median processor time of the check and of the witness, in seconds."""
+    """Return the verdicts, and the median CPU time of the check and of the witness, in seconds."""
     checks, witnesses, found = [], [], set()
     for seed in range(1 if shape.operations >= _LARGE else histories):
         ops = generate(shape, seed)

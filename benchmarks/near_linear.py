@@ -4,7 +4,7 @@
 
 Each history comes from a simulated correct object. The operations of the clients overlap, and some have an unknown
 outcome (info). A second form of it ends with an anomaly. Measured is the check alone, on a loaded history: the median
-of 5, in seconds of processor time, with the witness if there is an anomaly.
+of 5, in seconds of CPU time, with the witness if there is an anomaly.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Measure the processor time that faults at points cost while they wait.
+"""Measure the CPU time that failpoints cost while they wait.
 
     python -m benchmarks.points [NODES]
 
@@ -35,7 +35,7 @@ PARTS: Final = {"off": [], "crash-point": ["file_points"], "function-point": ["f
 
 
 def used_s() -> tuple[float, float]:
-    """Return the processor time of all servers, and of all agents."""
+    """Return the CPU time of all servers, and of all agents."""
     servers = agents = 0.0
     for pid in descendants(os.getpid(), parents()):
         seconds = time.clock_gettime(~pid << 3 | 2)  # the kernel's number for the clock of a process
@@ -67,7 +67,7 @@ async def trace(cluster: Cluster) -> None:
 
 
 async def cost_us(session: Session, config: RunConfig, parts: list[str], operations: int) -> tuple[float, float]:
-    """Return the processor time of one operation, in the servers and in the agents."""
+    """Return the CPU time of one operation, in the servers and in the agents."""
     async with session.cluster(config, asyncio.Event(), parts) as cluster:
         await cluster.boot()
         for node in cluster.nodes.values() if "function_points" in parts else ():

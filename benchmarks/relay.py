@@ -45,7 +45,7 @@ def client(port: int, limit_s: float) -> list[float]:
 
 
 def figures(ports: list[int], limit_s: float) -> tuple[float, float, float]:
-    """Return the median of one client, the requests a second of all, and the processor time of each in this process."""
+    """Return the median of one client, the requests a second of all, and the CPU time of each in this process."""
     median_ms = statistics.median(client(ports[0], limit_s))
     began_s, used_s = time.perf_counter(), time.process_time()
     with ThreadPoolExecutor(len(ports)) as threads:

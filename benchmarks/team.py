@@ -2,7 +2,7 @@
 
     python -m benchmarks.team [FEW MANY]
 
-One node of the coordinator, and one of etcd, on loopback. The figures are processor time, of the client and the server
+One node of the coordinator, and one of etcd, on loopback. The figures are CPU time, of the client and the server
 together. Both queues are filled first, and then take turns, because the speed of a machine changes.
 """
 
@@ -55,7 +55,7 @@ def served(service: str, port: int) -> Iterator[tuple[str, int]]:
 
 
 async def fill(team: Team, count: int) -> None:
-    """Write the keys that so many calls of `add` would, many at a time."""
+    """Write the keys that this many calls of `add` would, many at a time."""
     for _ in range(10):
         with suppress(UnreachableError):
             await team.tasks()
@@ -78,7 +78,7 @@ async def fill(team: Team, count: int) -> None:
 
 
 async def cost_s(pid: int, work: Awaitable[object]) -> float:
-    """Return the processor time that this process and a server need for some work."""
+    """Return the CPU time that this process and a server need for some work."""
 
     def used_s() -> float:
         threads = Path(f"/proc/{pid}/task").glob("*/schedstat")

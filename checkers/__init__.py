@@ -87,7 +87,7 @@ def checker_for(name: str, **limits: Any) -> Checker:
     if kind == "semaphore" and permits.isdecimal():
         return Linearizable(semaphore(int(permits)), **limits)
     if name not in MODELS:
-        raise UsageError(f"no model is called {name!r}", f"the models are: {', '.join(MODEL_NAMES)}")
+        raise UsageError(f"unknown model {name!r}", f"the models are: {', '.join(MODEL_NAMES)}")
     return Linearizable(MODELS[name], **limits)
 
 

@@ -1,4 +1,4 @@
-"""Maps whose keys are no texts. A history holds such a map of EDN as a text, such as "#{0 5, 1 7}"."""
+"""Maps whose keys are not texts. A history holds such a map of EDN as a text, such as "#{0 5, 1 7}"."""
 
 from __future__ import annotations
 

@@ -69,5 +69,7 @@ class FacetRule:
             if broken and kept < max(TRUSTED, len(broken) + 1):
                 times = f"{len(broken)} of {len(answers)} times"
                 message = f"{method} of the system returned {broken[0].returned!r}, and broke its rule {times}"
-                raise ContractError(message, f"{self._rule}; if the facet does so, the system itself is wrong")
+                raise ContractError(
+                    message, f"{self._rule}; if your client already does that, the bug is in the system itself"
+                )
         return Verdict(status="valid")

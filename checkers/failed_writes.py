@@ -76,7 +76,7 @@ def either_is_wrong(write: Operation) -> str:
     what, value = write.invocation.f, write.invocation.value
     what = f"cas {show(value[0])}→{show(value[1])}" if what == "cas" else f"{what} of {show(value)}"
     return (
-        f"The {what} by {write.who} failed: either the database did it all the same, or the client reported `fail` for "
+        f"The {what} by {write.who} failed: either the database applied it anyway, or the client reported `fail` for "
         "an operation that may have happened"
     )
 

@@ -12,7 +12,7 @@ from kingslayer.history.op import Op, freeze
 from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Verdict
 
 MAX_REPORTED: Final = 10
-"""A verdict reports so many anomalies. More would tell a reader nothing new."""
+"""A verdict reports this many anomalies. More would tell a reader nothing new."""
 
 
 class Finding(NamedTuple):

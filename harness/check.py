@@ -96,7 +96,10 @@ def check(
     source = load_run(path, warn) if folder else load(path, warn, form, choices)
     parse_s = time.perf_counter() - start
     if folder is None and not len(source.history.columns):
-        raise HistoryError(f"{path}: no operation of a client in it", "the process of a client is an integer")
+        raise HistoryError(
+            f"{path}: the history has no client operations",
+            "a client's operations must have an integer as their process",
+        )
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
     summary = judge(
@@ -128,7 +131,7 @@ def _has_no_values(history: History) -> bool:
 
 
 def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) -> Summary:
-    """Return the verdict of a file: unknown if it is no evidence, and with a hint if one may help."""
+    """Return the verdict of a file: unknown if it is not evidence, and with a hint if one may help."""
     if summary.verdict in ("valid", "invalid") and _has_no_values(source.history):
         reason = "no operation has a value, so the history proves nothing. Is a column missing or empty?"
         return msgspec.structs.replace(
@@ -183,7 +186,7 @@ def _needs_real_time(model: str, consistency: str) -> bool:
 def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[str, Any]:
     """Return the arguments of a model's checker."""
     if consistency and model not in checkers.TRANSACTIONS:
-        raise UsageError("--consistency is for transactions", "add --model list-append or rw-register")
+        raise UsageError("--consistency applies only to transactions", "add --model list-append or rw-register")
     limits: dict[str, Any] = {} if time_limit_s is None else {"time_limit_s": time_limit_s}
     return limits | {"consistency": consistency} if consistency else limits
 
@@ -250,13 +253,13 @@ def export(
     from kingslayer.formats import export as formats
 
     if path == STANDARD_INPUT and output is None:
-        raise UsageError("the export of standard input has no name", "name the new file with --output")
+        raise UsageError("an export of standard input needs a file name", "name the new file with --output")
     path = _history_or_run(path)
     history = path / HISTORY if path.is_dir() else path
     unpacked = history.with_suffix("") if history.suffix in (".gz", ".bz2", ".xz") else history
     target = output or unpacked.with_suffix(formats.ending(to))
     if not output and unpacked != history and target.exists():
-        raise UsageError(f"{target}: this may be the history itself", "choose another file with --output")
+        raise UsageError(f"{target}: this might overwrite the history itself", "choose another file with --output")
     if target.exists() and history.exists() and target.samefile(history):
         raise UsageError(f"{target}: this would overwrite the history itself", "choose another file with --output")
     source = load_run(path, warn) if path.is_dir() else load(history, warn, form, choices)
@@ -378,5 +381,5 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
         return (checkers.checker_for(name, **limits),)
     if record is None:
         known = ", ".join(checkers.MODEL_NAMES)
-        raise UsageError("which model must the history agree with?", f"name it with --model, one of {known}")
+        raise UsageError("no model was given to check the history against", f"name it with --model, one of {known}")
     return criteria_of(record).checkers()

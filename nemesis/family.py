@@ -132,7 +132,7 @@ class Family:
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):
             tables = info_of(system).is_described and self.tables
-            return f"the description needs {tables}" if tables else f"{system.name} cannot do it"
+            return f"the description needs {tables}" if tables else f"{system.name} does not support it"
         if self.needs_next_version and isinstance(system, HasUpgrades) and not system.next_version:
             return f"{system.version} has no known next version: start with an older one, or name one with --upgrade-to"
         return ""
@@ -177,7 +177,8 @@ class Family:
         """
         for name, node in group.nodes.items():
             if missing := set(self.uses).intersection(missing_parts(node)):
-                message = f"no {self.name} here: {name} was made without {' and '.join(sorted(missing))}"
+                parts = " and ".join(sorted(missing))
+                message = f"the fault {self.name} is not available: {name} was started without support for {parts}"
                 raise UsageError(message, "use another --backend, or remove it from the faults")
         return self.build(group, self.check(params, group.relays if self.needs_relays else group.nodes))
 

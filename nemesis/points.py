@@ -43,7 +43,7 @@ from kingslayer.nemesis.targets import TargetParams
 from kingslayer.platforms.signals import SIGKILL
 from kingslayer.text.short_forms import plain
 
-WHY_NOT_IN_ALL: Final = "the agent must watch the servers' work, which slows them; ask for it by name"
+WHY_NOT_IN_ALL: Final = "it traces the servers, which slows them down; ask for it by name"
 INTERVAL_S: Final = 3.0
 """A run has many sites to go through, and a fault at a point need not last."""
 ANY_SITE: Final = "any"
@@ -53,9 +53,9 @@ LOOK_S: Final = 0.3
 RARE_VISITS_MAX: Final = 100
 PERIOD_S_MAX: Final = 10.0
 PERIODS: Final = 2
-"""A crash waits for so many periods of a repeated work."""
+"""A crash waits for this many periods of a repeated work."""
 OTHERS_S: Final = 0.25
-"""When one node is hit, the others have so long to reach their point."""
+"""When one node is hit, the others have this long to reach their point."""
 DONE_LOOKS: Final = 750
 """A hold and the death of a busy server may take 15 s."""
 START_LOOKS: Final = 500
@@ -95,7 +95,7 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if not 0 <= self.hold_ms <= HOLD_MS_MAX or not self.within_s > 0 or self.nth < 1:
-            raise ValueError(f"hold_ms is 0 to {HOLD_MS_MAX}, and nth and within_s are more than 0")
+            raise ValueError(f"hold_ms must be between 0 and {HOLD_MS_MAX}, and nth and within_s must be more than 0")
         try:
             re.compile(self.pattern)
         except (re.error, RecursionError, OverflowError) as error:

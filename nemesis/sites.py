@@ -19,7 +19,7 @@ AWAIT: Final = "the await in "
 """How the places begin at which an async call waits. All others are just before a request."""
 
 MISSES_MAX: Final = 2
-"""No fault waits for a site any more after so many waits in vain, unless one has hit it."""
+"""No fault waits for a site any more after this many waits in vain, unless one has hit it."""
 STEADY_SHARE: Final = 0.25
 """A site is in steady use if it has at least this many visits for each successful call of its method."""
 

@@ -49,7 +49,7 @@ class Point(Params, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if self.request == 1:
-            raise ValueError("request is 0, or at least 2: a call has done nothing before its first request")
+            raise ValueError("request must be 0, or at least 2: a call has done nothing before its first request")
 
 
 class Worker(BasicNode, Protocol):

@@ -13,7 +13,7 @@ from kingslayer.history.op import NEMESIS
 from kingslayer.reports import words
 
 STEPS_MAX: Final = 500
-"""So many steps of one fault are drawn at most. Of a longer one, every second or third step is drawn, and so on."""
+"""This many steps of one fault are drawn at most. Of a longer one, every second or third step is drawn, and so on."""
 
 
 @dataclass(frozen=True, slots=True)

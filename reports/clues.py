@@ -27,7 +27,7 @@ LOST: Final = ": a write is lost"
 _OF_REGISTERS: Final = ("read", "write", "cas")
 _GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 _AROUND_MAX: Final = 2000
-"""So many operations on a key are looked at, before and after the wrong one. A history may have millions."""
+"""This many operations on a key are looked at, before and after the wrong one. A history may have millions."""
 
 
 @dataclass(frozen=True, slots=True)

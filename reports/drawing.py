@@ -20,7 +20,7 @@ from kingslayer.reports.witness import Moment, Span, active_faults
 from kingslayer.text.time_format import Clock
 
 SPANS_MAX: Final = 40
-"""A report shows so many operations of a witness. Most have fewer than ten."""
+"""A report shows this many operations of a witness. Most have fewer than ten."""
 
 
 @dataclass(frozen=True, slots=True)

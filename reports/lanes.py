@@ -31,7 +31,7 @@ class Segment:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """An alarm of a server, or an end that the harness did not cause. One that is no anomaly was excused."""
+    """An alarm of a server, or an end that the harness did not cause. One that is not an anomaly was excused."""
 
     node: str
     time_ns: int

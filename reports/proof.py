@@ -67,7 +67,7 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
 
 
 def circle(anomaly: Anomaly, spans: Sequence[Span]) -> tuple[str, ...]:
-    """Return why each transaction of a cycle comes before the next one; nothing if the anomaly is no cycle."""
+    """Return why each transaction of a cycle comes before the next one; nothing if the anomaly is not a cycle."""
     sources = dict.fromkeys(link.source for link in anomaly.cycle or ())
     shown = {span.index for span in spans}
     names = {event: f"T{number}" for number, event in enumerate(sources, 1) if event in shown}

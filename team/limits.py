@@ -33,7 +33,7 @@ def require_lease(lease_s: float) -> None:
         UsageError: it is none.
     """
     if not 0 < lease_s <= LEASE_MAX_S:  # this also refuses nan
-        raise UsageError(f"a lease of {lease_s:g} s is impossible", f"choose a time up to {LEASE_MAX_S:,.0f} s, a day")
+        raise UsageError(f"a lease of {lease_s:g} s is not valid", f"choose a time up to {LEASE_MAX_S:,.0f} s, a day")
 
 
 def require_time(what: str, time_s: float | None) -> None:
@@ -43,7 +43,7 @@ def require_time(what: str, time_s: float | None) -> None:
         UsageError: it is negative, or no finite number.
     """
     if time_s is not None and not 0 <= time_s < TIME_MAX_S:
-        raise UsageError(f"{what} of {time_s:g} s is impossible", "choose a time of 0 s or more")
+        raise UsageError(f"{what} of {time_s:g} s is not valid", "choose a time of 0 s or more")
 
 
 def require_names(*names: str) -> None:
@@ -69,7 +69,7 @@ def require_id(what: str, text: str) -> None:
     """
     if not ID.fullmatch(text):
         raise UsageError(
-            f"{text!r} is no {what}", f"use up to {NAME_CHARS_MAX} letters, digits and the characters _ . : -"
+            f"{text!r} is not a valid {what}", f"use up to {NAME_CHARS_MAX} letters, digits and the characters _ . : -"
         )
 
 
@@ -77,18 +77,18 @@ def as_json(what: str, value: Any, bytes_max: int) -> Any:
     """Return a value as plain JSON.
 
     Raises:
-        UsageError: it is no JSON, too large or too deep.
+        UsageError: it is not JSON, too large or too deep.
     """
     try:
         text = msgspec.json.encode(value)
     except (TypeError, ValueError, RecursionError) as error:
         raise UsageError(f"{what} is not valid JSON: {error}", "use strings, numbers, lists and dicts") from None
     if len(text) > bytes_max:
-        raise UsageError(f"{what} has at most {bytes_max:,} bytes", "keep it short, and refer to a file for the rest")
+        raise UsageError(f"{what} is limited to {bytes_max:,} bytes", "keep it short, and refer to a file for the rest")
     plain = msgspec.json.decode(text)
     level = [plain]
     for _ in range(LEVELS_MAX + 1):
         parts = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
         if not (level := [each for part in parts for each in part]):
             return plain
-    raise UsageError(f"{what} has more than {LEVELS_MAX} levels", "put it into a file, and name it")
+    raise UsageError(f"{what} has more than {LEVELS_MAX} levels", "put it into a file, and refer to that file")

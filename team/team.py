@@ -147,14 +147,14 @@ class Team:
             payload: the work: any JSON.
             needs: what an agent must be able to do to get it.
             priority: greater ones are done first.
-            lease_s: if its agent is silent for so long, others can have the task.
+            lease_s: if its agent is silent for this long, others can have the task.
             id: an id of your own. Adding the same task again, with the same arguments, adds nothing.
             type: a name for the kind of work, for the agent.
             after: the ids of tasks that must be completed first.
             subtree: a path such as backend/api. The leader of the nearest election at or above it gets the task.
             deadline_s: no try begins later than this long from now.
             timeout_s: a try that takes longer has failed, and its agent is told to stop.
-            tries: after so many failures and silent agents, the task stays failed.
+            tries: after this many failures and silent agents, the task stays failed.
             pause_s: after the first failure. It is doubled each time.
             preferred: these agents take the task before others of its priority, and other agents after them.
             excluded: these agents never get it.
@@ -172,7 +172,7 @@ class Team:
             _names(preferred), _names(excluded), affinity, _names(after),
         )  # fmt: skip
         if id == NUMBERED:
-            raise UsageError(f"ids such as {id} are given by the team", "choose another id, or none")
+            raise UsageError(f"ids such as {id} are reserved for generated ids", "choose another id, or none")
         return await self._board.add(card, payload)
 
     async def tasks(self) -> list[TaskInfo]:
@@ -246,7 +246,7 @@ class Team:
         """Remove completed and cancelled tasks, and return their ids. A task that an unfinished one names stays.
 
         Args:
-            older_than_s: only those that ended at least so many seconds ago.
+            older_than_s: only those that ended at least this many seconds ago.
             failed: also failed ones.
         """
         require_time("an age", older_than_s)
@@ -267,7 +267,7 @@ class Team:
             can: what this agent can do.
             wait: for new tasks, and up to an hour for a service that has answered before. Otherwise the loop ends when
                 no task for this agent is ready or paused.
-            steal_s: if no task is free, take one over from an agent that has had it for so long, in seconds.
+            steal_s: if no task is free, take one over from an agent that has had it for this long, in seconds.
         """
         return self._worker.work(_names(can), wait=wait, steal_s=steal_s)
 
@@ -277,7 +277,7 @@ class Team:
         Args:
             task: an id.
             can: what this agent can do.
-            for_s: keep the claim for so many seconds, also when this program ends; see `resume`. Without it, the claim
+            for_s: keep the claim for this many seconds, even if this program ends; see `resume`. Without it, the claim
                 is renewed until the task ends or the team is closed.
 
         Raises:
@@ -293,7 +293,7 @@ class Team:
         Args:
             agent: its name. Without one, any agent will do, but no task that was stolen before.
             can, for_s: see `claim`.
-            after_s: only a task that the agent has had for so many seconds.
+            after_s: only a task that the agent has had for this many seconds.
         """
         return await self._worker.steal(agent, _names(can), after_s, for_s)
 
@@ -315,7 +315,7 @@ class Team:
 
         Args:
             name: of the election.
-            lease_s: if the leader is silent for so long, in seconds, it stops. Another agent leads one lease later.
+            lease_s: if the leader is silent for this long, in seconds, it stops. Another agent leads one lease later.
             can: what this agent can do; see `elect`.
             load_max: while its machine is busier than this, the agent makes way for a candidate whose machine is less
                 busy. 1.0 means that all cores are busy.
@@ -382,7 +382,7 @@ class Team:
 
         Args:
             pattern: paths from the root of the repository, such as "src/{auth,db}/**"; or several such patterns.
-            lease_s: if the holder is silent for so long, in seconds, it stops. Others get the files one lease later.
+            lease_s: if the holder is silent for this long, in seconds, it stops. Others get the files one lease later.
             wait_s: how long to wait, in seconds; 0 only tries.
             pid: the git hook lets this process and those below it commit the files. By default it is this program.
             reentrant: this agent's other holds do not keep it out, nor do the holds whose command this program is.
@@ -390,7 +390,7 @@ class Team:
         Raises:
             HeldError: another agent still holds one of the files after `wait_s`.
             LeaseLostError: the body was cancelled, because another agent may hold the files soon.
-            UsageError: this is no such path, or the hold would wait for itself.
+            UsageError: this is not a valid path, or the hold would wait for itself.
         """
         require_lease(lease_s)
         self._roster.appear(lease_s=lease_s)

@@ -30,7 +30,7 @@ STUCK_TTLS: Final = 5.0
 
 QUICK_TRIES: Final = 3
 PAUSE_MIN_S: Final = 3.0
-"""The pause after so many final campaigns that failed, at least. A service may have raised a short time to live."""
+"""The shortest pause after this many failed final campaigns. A service may have raised a short time to live."""
 
 OBSERVERS: Final = 0.5
 """How often a process observes an election instead of campaigning."""

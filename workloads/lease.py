@@ -28,12 +28,12 @@ from kingslayer.workloads.workload import STUCK_S, FacetClient, require
 
 TTL_S: Final = 2.0
 LATE_S: Final = 4.0
-"""A key that still exists so long after the end of its lease is late. A new leader may prolong leases a little."""
+"""A key that still exists this long after the end of its lease is late. A new leader may prolong leases a little."""
 
 VALID: Final = 8
 """How many leases the clients renew at the same time."""
 RENEWALS_MAX: Final = 20
-"""A lease is renewed at most so many times."""
+"""A lease is renewed at most this many times."""
 ENDED: Final = 40
 """How many of the last leases that nobody renews are still read, which is for some ten seconds."""
 REVOKED: Final = 0.3

@@ -18,7 +18,7 @@ from kingslayer.history.op import Call
 from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, key_names
 
 BEHIND: Final = 30
-"""While faults happen, a poll begins up to so many offsets before the end of the polls so far."""
+"""While faults happen, a poll begins up to this many offsets before the end of the polls so far."""
 
 
 class LogClient(FacetClient):

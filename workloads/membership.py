@@ -161,7 +161,7 @@ class MembershipWorkload:
     """
 
     name = "membership"
-    summary = "members join and leave while clients write registers; every list of members must have been true"
+    summary = "members join and leave while clients write registers; every member list must be accurate"
     facets: Sequence[str] = ("membership", "register")
     options: Mapping[str, Sequence[str]] = MappingProxyType({"voting": VOTING})
 

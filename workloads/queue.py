@@ -29,13 +29,13 @@ ASK_S: Final = 0.6
 """A client gives up a dequeue after this time, before the run would record its outcome as unknown."""
 PROBES: Final = 25
 PROBE_S: Final = 0.2
-"""The queue is empty when it has delivered so many probes, so far apart, and no new value. Probes are negative."""
+"""The queue is empty when it has delivered this many probes, this far apart, and no new value. Probes are negative."""
 FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16
 """While no probe comes out, each round puts in twice as many. A queue may lose many values before it works again."""
 DRAIN_S: Final = 30.0
 DRAINS_MAX: Final = 50
-"""So often a drain begins, if followers refuse it."""
+"""A drain is started up to this many times, if followers refuse it."""
 
 
 @dataclass(slots=True)

@@ -34,10 +34,10 @@ SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
 POLL_NS: Final = 50_000_000
 STUCK_TIMEOUTS: Final = 5.0
-"""After the last heal, a task that nobody can claim for so many timeouts is stuck."""
+"""After the last heal, a task that nobody can claim for this many timeouts is stuck."""
 
 BACKLOG: Final = 2
-"""Workers submit no more tasks while there are so many unfinished ones for each client."""
+"""Workers submit no more tasks while there are this many unfinished ones for each client."""
 
 SKILLS: Final[Sequence[tuple[str, ...]]] = (("cpu", "gpu"), ("cpu",), ("gpu",), ())
 """The capabilities of the workers, in turn. The first worker has all of them."""

@@ -27,7 +27,7 @@ TXN: Final = "txn"
 ACCOUNTS: Final = 5
 CLIENTS_PER_BANK: Final = 10
 BANK_OPS: Final = 200
-"""After so many operations, clients go on to the next bank."""
+"""After this many operations, clients go on to the next bank."""
 FORM: Final = "return the same parts, with what was read in the place of the third element of each read"
 
 

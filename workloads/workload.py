@@ -12,7 +12,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Generator
 
 STUCK_S: Final = 10.0
-"""After the last heal, an operation that never succeeds for so long is stuck."""
+"""After the last heal, an operation that never succeeds for this long is stuck."""
 
 KEYS: Final = ("6", "3", "2", "1")
 """The values of the option `keys`, the default first: how many keys the clients use at a time."""
@@ -112,7 +112,7 @@ def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allow
         UsageError: its value is not allowed.
     """
     if (count := options.get(name, allowed[0])) not in allowed:
-        raise UsageError(f"{name}={count} is not possible", f"choose one of {', '.join(allowed)}")
+        raise UsageError(f"{name}={count} is not valid", f"choose one of {', '.join(allowed)}")
     return [f"{prefix}{number}" for number in range(int(count))]
 
 
@@ -133,5 +133,7 @@ def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> flo
     except (TypeError, ValueError):
         seconds = 0.0
     if not 0.01 <= seconds <= 3600:
-        raise UsageError(f"{name}={text} is not a time", f"give seconds between 0.01 and 3600, such as {usual_s:g}")
+        raise UsageError(
+            f"{name}={text} is not a valid duration", f"give seconds between 0.01 and 3600, such as {usual_s:g}"
+        )
     return seconds

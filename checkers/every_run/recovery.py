@@ -105,7 +105,7 @@ def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
 
 
 def _excuse(history: History, served: Op | None, op: Op, silence: Silence) -> str | None:
-    """Return why a silent node is no anomaly, as the end of a sentence; None if it is one."""
+    """Return why a silent node is not an anomaly, as the end of a sentence; None if it is one."""
     node, faults = op.node or "", history.faults
     if silence.excuse:
         return f"but this may be the fault of the machine: {silence.excuse}"

@@ -23,7 +23,7 @@ from kingslayer.platforms.signals import SIGHUP, SIGKILL, SIGQUIT
 FROM_OUTSIDE: Final = frozenset((SIGHUP, signal.SIGINT, SIGQUIT, SIGKILL, signal.SIGTERM))
 """Signals that a server does not send itself. The kernel sends SIGKILL when the machine has no memory left."""
 LOOP_ENDS: Final = 3
-"""A server that crashes so often in a healed cluster is in a loop."""
+"""A server that crashes this many times in a healed cluster is in a crash loop."""
 STOPPING: Final = (Effect.FAILS_CALLS, Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS)
 """After these effects a correct server may stop in any way, also by a panic or an abort."""
 BY_SIGNAL: Final = 128

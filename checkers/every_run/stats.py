@@ -19,7 +19,7 @@ OK_MIN: Final = 10
 _READS: Final = ("r", "read", "get")
 _WRITES: Final = ("w", "write", "append", "put", "delete", "send")
 ERRORS_MAX: Final = 10_000
-"""So many operations are searched for the most frequent error."""
+"""This many operations are searched for the most frequent error."""
 
 EXPIRED: Final = "this client does not believe that it still holds it"
 """The error of a holder that left out a write because its time to live was over. The service was not asked, so with a
@@ -41,17 +41,15 @@ def unread(history: History) -> str:
     last = next((row for row in by_end if not all(_writes(history, row))), None)
     if last is None:
         names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[rows] == code))
-        reason = (
-            f"only {names} operations succeeded, and none that reads: nothing is known of what became of the values"
-        )
+        reason = f"only {names} operations succeeded, and none that reads: nothing checked what became of the values"
         return reason if len(rows) else ""
     writers = [code for code, f in enumerate(columns.fs) if f in (*GIVES, "txn", "cas")]
     may_write = np.flatnonzero((columns.outcome != FAIL) & np.isin(columns.f, writers) & (columns.process != INITIAL))
     first = next((row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None)
     if first is not None and columns.invoke[first] > columns.complete[last]:
-        return "every read had ended before the first write began: nothing is known of what became of the values"
+        return "every read had ended before the first write began: nothing checked what became of the values"
     if first is not None and _reads_only_other_keys(history):
-        return "no key was read after a write to it: nothing is known of what became of the values"
+        return "no key was read after a write to it: nothing checked what became of the values"
     return ""
 
 
@@ -102,9 +100,9 @@ class Stats:
     Why it is sound: it accuses nobody. A history without successes keeps every promise, so a pass would be wrong.
 
     Args:
-        min_ok: so many operations must succeed.
+        min_ok: this many operations must succeed.
         min_ok_ratio: this share of the invoked operations must succeed, from 0 to 1.
-        often: an operation that was invoked so many times must have succeeded once.
+        often: an operation that was invoked this many times must have succeeded once.
     """
 
     name = "stats"

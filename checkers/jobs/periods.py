@@ -27,7 +27,7 @@ DUE: Final = "@"
 WATCHED: Final = "watched"
 """`f` of the event until which all firings were recorded."""
 SPARE: Final = 3
-"""So many firings may come beyond the whole periods: one at once, one on the boundary, and one a little early."""
+"""This many firings may come beyond the whole periods: one at once, one on the boundary, and one a little early."""
 
 
 class Firing(NamedTuple):

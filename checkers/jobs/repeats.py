@@ -13,7 +13,7 @@ from kingslayer.history.history import History
 from kingslayer.history.verdict import Held, Verdict
 
 JOBS_MIN: Final = 5
-"""A valid verdict needs so many jobs that ran to their end."""
+"""A valid verdict needs this many jobs that ran to their end."""
 
 
 class AtMostOnce:

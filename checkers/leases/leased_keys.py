@@ -58,7 +58,7 @@ class LeasedKeys:
     some moment before the reply. A lease never comes back, and its key is attached once.
 
     Args:
-        late_s: the service may end a lease so many seconds later than its TTL.
+        late_s: the service may end a lease this many seconds later than its TTL.
     """
 
     name = "honest leases"

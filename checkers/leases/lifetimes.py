@@ -168,7 +168,7 @@ def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int) -> list[Fi
     Args:
         life: the lease.
         quiet: the times in which nothing delays the lease's end.
-        late_ns: the service may end a lease so much later than its TTL.
+        late_ns: the service may end a lease this much later than its TTL.
     """
     early = _ended_early(life)
     found = (early and _lost(life, *early), _revived(life, early), _late(life, quiet, late_ns))

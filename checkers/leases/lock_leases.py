@@ -41,7 +41,7 @@ class LockLeases:
     lock, then the service granted it during that time.
 
     Args:
-        late_s: the service may end a lease so many seconds later than its TTL.
+        late_s: the service may end a lease this many seconds later than its TTL.
     """
 
     name = "honest leases"
@@ -89,7 +89,7 @@ def _early_grants(held: Sequence[Hold]) -> Iterator[Finding]:
         held: the holds of one lock, in the order in which the grants returned.
     """
     longest: tuple[Hold, Certain] | None = None
-    known = 0  # so many of `held` had returned before the next grant was asked for
+    known = 0  # this many of `held` had returned before the next grant was asked for
     for hold in sorted(held, key=lambda hold: hold.life.granted.begin_ns):
         granted = hold.life.granted
         while held[known].life.granted.end_ns < granted.begin_ns:

@@ -1,7 +1,7 @@
 """Unsafe writes: writes of a former holder that reach the guarded resource after those of a newer holder.
 
 No lock or leadership that expires can prevent them: a client may freeze between its last look at the clock and its
-write. A resource that checks fencing tokens refuses them. They are no anomaly, so a valid verdict reports them as a
+write. A resource that checks fencing tokens refuses them. They are not an anomaly, so a valid verdict reports them as a
 reason: "unsafe", or "unsafe but fenced" where the fenced resource refused all of them.
 """
 

@@ -53,7 +53,7 @@ _MODELS: Final = {
 def explain_read(
     model: Model, witness: Sequence[Interval], ops: Operations, budget: Budget
 ) -> tuple[str, Interval] | None:
-    """Return the kind of an anomaly and the read that is wrong, or None if it is no read that lacks a write.
+    """Return the kind of an anomaly and the read that is wrong, or None if it is not a read that lacks a write.
 
     Args:
         model: of the object.

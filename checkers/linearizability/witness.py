@@ -75,7 +75,7 @@ def minimal_witness(model: Model, ops: Operations, row: int, budget: Budget) -> 
     Args:
         model: of the object.
         ops: all operations on one object. They are not linearizable.
-        row: the completion up to which the search found no linearization. Later events are no part of the proof.
+        row: the completion up to which the search found no linearization. Later events are not part of the proof.
         budget: if it does not suffice, the set is larger than necessary, but still a proof.
     """
     before = ops.pick(ops.invoke < row)

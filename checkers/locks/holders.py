@@ -25,10 +25,10 @@ GRANTS: Final = {
 """The operations that grant something: the kind of their anomaly, and the words for what they grant."""
 
 HOLDS_MIN: Final = 5
-"""A valid verdict needs so many certain holds."""
+"""A valid verdict needs this many certain holds."""
 
 LATE_NS: Final = 100_000_000
-"""A worker that starts so long after the first one is a newcomer."""
+"""A worker that starts this long after the first one is a newcomer."""
 
 
 @dataclass(slots=True)

@@ -20,7 +20,7 @@ _OF_CONNECTIONS: Final = re.compile(
     r"connect|broken ?pipe|eof|incomplete ?read|socket|ssl|transport|closed|unavailable|unreachable|killed|cancelled",
     re.IGNORECASE,
 )
-"""Such an error says nothing of what the server did, so it is no refusal."""
+"""Such an error says nothing of what the server did, so it is not a refusal."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,12 +56,12 @@ class Reach:
                     outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
                 lost += [hold] * _others(granted, hold, begin_ns, end_ns)
         if not lost:
-            yield "nothing expired: no worker got what a dead, slow or paused one had. Give a longer time_limit"
+            yield "nothing expired: no worker took over from a dead, slow or paused one. Give a longer time_limit"
             return
         if outlasted and not any(outlasted):
-            yield "no pause outlasted a lease: no worker got what a paused one had"
+            yield "no pause outlasted a lease: no worker took over from a paused one"
         if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in lost):
-            yield "checks_owner was not tested: no worker gave something back after another one had got it"
+            yield "checks_owner was not tested: no worker released its lock or task after another had taken it over"
 
 
 def _end_ns(hold: Hold) -> int:

@@ -16,9 +16,9 @@ from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
 LONG_TIMEOUTS: Final = 4
-"""A hold of so many timeouts shows that it is renewed again and again."""
+"""A hold that lasts this many timeouts shows that its lease is renewed repeatedly."""
 CALM_TIMEOUTS: Final = 2
-"""For so many timeouts after a heal, a library may still be connecting again."""
+"""For this many timeouts after a heal, a library may still be connecting again."""
 LAPSES_MIN: Final = 2
 
 
@@ -90,6 +90,6 @@ class Renewal:
 
 
 def _is_kept(hold: Hold, holds: Sequence[Hold], long_ns: float) -> bool:
-    """Return whether a worker had something for so long, and nobody else got it meanwhile."""
+    """Return whether a worker had something for this long, and nobody else got it meanwhile."""
     begin_ns, end_ns = hold.grant.end_ns, hold.ending.begin_ns if hold.ending else 0
     return end_ns - begin_ns >= long_ns and not any(begin_ns < other.grant.end_ns < end_ns for other in holds)

@@ -15,7 +15,7 @@ from kingslayer.checkers.membership.words import call_of, name_of, proof
 from kingslayer.history.effects import Effect
 
 MAX_NAMED: Final = 4
-"""A finding names so many other operations that prove it."""
+"""A finding names at most this many other operations that prove it."""
 
 _BEFORE: Final = -1
 """The place of what was before the first event."""

@@ -43,7 +43,7 @@ def text_of(op: Op) -> str:
 
 
 def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
-    """Take all strings for one that are no beginning of a string that was read: only a put leads out of them."""
+    """Take all strings for one that are not a beginning of a string that was read: only a put leads out of them."""
     read = sorted(op.value for op in kinds if op.f == "get")
     other = " " * (1 + max(map(len, read), default=0))  # too long to be a beginning, whatever is appended
 

@@ -123,7 +123,7 @@ def _unfounded_element(item: Object, read: int, element: Any, append: int | None
 
 
 def _disagreement(item: Object, reads: list[_Read]) -> Finding | None:
-    """Look for a read that is no prefix of the longest one."""
+    """Look for a read that is not a prefix of the longest one."""
     for read in reads:
         longest = reads[-1]
         if longest.names[: len(read.names)] == read.names:

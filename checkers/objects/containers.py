@@ -65,7 +65,7 @@ class Container(ObjectChecker):
         empties, dequeues = answers[empty], answers[~empty]
         if np.any(item.asked[enqueues] == NULL):
             message = f"key {item.key!r}: null was put in by {self.puts}"
-            raise HistoryError(message, "a removal that returns null found the object empty: use other values")
+            raise HistoryError(message, "null is reserved for a removal that finds the object empty: use other values")
         numbers, codes = different(np.concatenate([item.asked[enqueues], item.answered[dequeues]]))
         taken = codes[len(enqueues) :]
         enqueue_of, dequeue_of = np.full((2, len(numbers)), -1, np.int64)

@@ -86,7 +86,7 @@ class _Strings:
         self._last: tuple[str, list[str]] = "", []
 
     def apart(self, text: str) -> list[str]:
-        """Return the pieces of a string. A rest that is no piece is the last element."""
+        """Return the pieces of a string. A rest that is not a piece is the last element."""
         before, known = self._last
         found, at = (list(known), len(before)) if text.startswith(before) else ([], 0)
         while at < len(text):

@@ -115,7 +115,7 @@ def _finding(claim: TaskOp, better: list[_Available], others: int) -> Finding:
     Args:
         claim: the claim.
         better: more tasks than `others`.
-        others: so many claims of unknown outcome may have taken one of these tasks each.
+        others: this many claims of unknown outcome may have taken one of these tasks each.
     """
     assert claim.request is not None
     names = ", ".join(f"{each.task.id} (priority {each.task.priority})" for each in better)

@@ -176,11 +176,11 @@ def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
     refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
     return [
         each for each in refused if each.completion and each.completion.observed is not UNSET
-    ]  # an error is no refusal
+    ]  # an error is not a refusal
 
 
 def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
-    """Return whether workers asked for so long. A gap counts for a tenth of it at most."""
+    """Return whether workers asked for this long. A gap counts for a tenth of it at most."""
     return sum(min((b.begin_ns - a.begin_ns) / 1e9, wait_s / 10) for a, b in pairwise(refusals)) >= wait_s
 
 

@@ -221,4 +221,4 @@ def _read(history: History, operation: Operation) -> TaskOp:
 
 def _malformed(history: History, op: Op, what: str) -> HistoryError:
     message = f"{history.source}: event {op.index}: {op.f} {what}"
-    return HistoryError(message, "was the history recorded by another workload than task-claim?")
+    return HistoryError(message, "was the history recorded by a workload other than task-claim?")

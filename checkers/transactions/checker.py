@@ -27,17 +27,17 @@ from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict, merge
 
 EXACT_MAX: Final = 1000
-"""Up to so many transactions, only the time limit ends the search."""
+"""Up to this many transactions, only the time limit ends the search."""
 TIME_LIMIT_S: Final = 60.0
 LONG: Final = 20_000
 STEPS: Final = LONG * QUICK_STEPS
 STEPS_PER_TRANSACTION: Final = 40
 """Without a time limit, the search of a longer history gets STEPS, which take a few seconds. From LONG transactions on,
-it gets so many steps for each, and takes about as long as the rest of the check."""
+it gets this many steps for each, and takes about as long as the rest of the check."""
 
 _ENGINE: Final = "cycles of dependencies"
 _REASONS_MAX: Final = 5
-"""A verdict names so many keys that are undecided."""
+"""A verdict names at most this many undecided keys."""
 
 
 class ListAppend:
@@ -68,7 +68,7 @@ class ListAppend:
 
     Args:
         consistency: the name of a level, or of several with commas between them; see levels.LEVELS.
-        is_complete: the history has all writes. Otherwise a value that nobody wrote is no anomaly.
+        is_complete: the history has all writes. Otherwise a value that nobody wrote is not an anomaly.
         initial: what each key held at first; None: nothing.
         time_limit_s: a search that takes longer ends as unknown; None: see EXACT_MAX.
 
@@ -99,7 +99,7 @@ class ListAppend:
         """Decide the history.
 
         Raises:
-            HistoryError: an operation is no such transaction.
+            HistoryError: an operation is not a valid transaction.
             UsageError: the initial value seems to give each key a value of its own.
         """
         deadline_s = time.monotonic() + (self._time_limit_s or TIME_LIMIT_S)
@@ -207,7 +207,7 @@ def _refuse_initial_by_key(transactions: Transactions) -> None:
         return
     if {name.lstrip(":") for name in initial} & {str(key).lstrip(":") for key in parts.keys}:
         hint = "for different values, put a transaction that writes them at the beginning of the history"
-        raise UsageError("--initial is the one value that every key held, and not an object of keys", hint)
+        raise UsageError("--initial takes one value for all keys, and not an object with a value for each", hint)
 
 
 def _strange(transactions: Transactions, facts: Facts) -> list[str]:
@@ -223,4 +223,6 @@ def _open(transactions: Transactions, level: Level, decision: Decision) -> str:
     count = len(transactions.rows)
     what = "whether some order of the writes explains all reads" if level.is_searched else "what reads must see"
     event = transactions.operation(min(int(np.min(decision.near)), count - 1)).invocation.index
-    return f"it stayed open {what}: the search ended near event {event}. With --time-limit SECONDS, it goes on"
+    return (
+        f"it is undecided {what}: the search ended near event {event}. To search for longer, give --time-limit SECONDS"
+    )

@@ -37,7 +37,7 @@ _BECAUSE: Final = _REASONS | {
 }
 """The same for the steps of a report."""
 _SHOWN_MAX: Final = 8
-"""A sentence tells so many steps of a cycle."""
+"""A sentence tells this many steps of a cycle."""
 
 
 def known_cycles(facts: Facts, level: Level) -> list[Finding]:

@@ -16,7 +16,7 @@ from kingslayer.checkers.transactions.write_order import WriteOrder
 from kingslayer.history.verdict import Status
 
 QUICK_STEPS: Final = 1000
-"""The first search gets so many steps for each transaction."""
+"""The first search gets this many steps for each transaction."""
 
 
 class Decision(NamedTuple):

@@ -27,10 +27,10 @@ _KINDS: Final = {Sight.EARLIER: FRACTURED_READ, Sight.SOURCES: FRACTURED_READ, S
 TRY_STEPS: Final = 2_000_000
 """The steps of a search that only serves to say more about an anomaly."""
 _WORK_MAX: Final = 400_000
-"""Shrinking ends when it has looked at so many transactions. A try counts as _WORK_PER_TRY more."""
+"""Shrinking ends when it has looked at this many transactions. A try counts as _WORK_PER_TRY more."""
 _WORK_PER_TRY: Final = 400
 _TOLD_MAX: Final = 12
-"""The proof is told for so many transactions."""
+"""The proof is told for this many transactions."""
 
 
 class _Order(NamedTuple):

@@ -69,7 +69,7 @@ class Facts:
         findings: anomalies that a single key shows. Not every level forbids them.
         strange: how many values were read that no transaction here wrote.
         versions: of all keys.
-        is_foreign: bool[versions], whether it is no initial version and its writer is not known.
+        is_foreign: bool[versions], whether it is not an initial version and its writer is not known.
         by_part: int64[reads], the places of the reads, those of each transaction in its order.
         writes: pairs of a committed transaction and a key that it wrote.
         unordered: the writes whose order no read shows.
@@ -115,7 +115,7 @@ class Facts:
         self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key]), wrong=operations[0]))
 
     def found_strange(self, count: int, value: str, key: int, reader: int) -> None:
-        """Take note of so many values that nobody wrote, and add a finding for one of them."""
+        """Take note of this many values that nobody wrote, and add a finding for one of them."""
         self.strange += count
         summary = f"{self.who(reader)} saw {value} in {self.name(key)}, but no transaction wrote it there"
         self.found(NEVER_WRITTEN, summary, key, reader)
@@ -143,7 +143,7 @@ class Facts:
         if order & Edge.REALTIME:
             # A joint for each moment after which a transaction began, and before which others had ended.
             ended = np.sort(end)
-            since = np.searchsorted(ended, begin)  # so many had ended when each one began
+            since = np.searchsorted(ended, begin)  # this many had ended when each one began
             moments = distinct(since[since > 0])
             joints = np.append(self.graph.joints(len(moments)), -1)
             self.graph.add(joints[:-2], joints[1:-1], Edge.REALTIME)

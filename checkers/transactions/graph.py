@@ -160,7 +160,7 @@ class Graph:
             yield self._steps([row for row in cycle if row >= 0])
 
     def _steps(self, rows: Sequence[int]) -> list[Step]:
-        """Return a cycle without the nodes that are no transactions.
+        """Return a cycle without the nodes that are not transactions.
 
         Args:
             rows: its edges.

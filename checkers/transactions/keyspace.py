@@ -34,7 +34,7 @@ _MISSING: Final = object()
 _COMPOSITE: Final = (list, dict)
 """For Python, [true] equals [1]."""
 _LOOKS_MAX: Final = 1 << 20
-"""So many looks at keys that were not seen are compared at once."""
+"""This many lookups of absent keys are compared at once."""
 
 
 class Keyspace:

@@ -162,7 +162,7 @@ class Unknown:
         found = self.puts.pop((key, freeze(value)), [])
         if len(found) > 1:
             message = f"several transactions of unknown outcome put {show(value)} to {key}"
-            raise HistoryError(message, "only a history in which each value is new can be decided")
+            raise HistoryError(message, "kingslayer can check only histories in which each value is written once")
         return found[0] if found else None
 
 

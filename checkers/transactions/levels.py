@@ -220,7 +220,7 @@ def level(name: str) -> Level:
         UsageError: there is no such level.
     """
     if name not in LEVELS:
-        raise UsageError(f"no level of isolation is called {name!r}", f"choose one of {', '.join(LEVELS)}")
+        raise UsageError(f"unknown isolation level {name!r}", f"choose one of {', '.join(LEVELS)}")
     return LEVELS[name]
 
 
@@ -252,7 +252,7 @@ def forbidding(anomaly: str) -> str:
     """
     levels = {each: name for name, anomalies in _FORBIDDEN.items() for each in anomalies.split()}
     if anomaly not in levels:
-        raise UsageError(f"no anomaly is called {anomaly!r}", f"choose one of {', '.join(levels)}")
+        raise UsageError(f"unknown anomaly {anomaly!r}", f"choose one of {', '.join(levels)}")
     return levels[anomaly]
 
 
@@ -263,4 +263,4 @@ def refuse_levels(model: str, consistency: str) -> None:
         UsageError: there is a level.
     """
     if consistency:
-        raise UsageError(f"the model {model} has no levels of isolation", "leave out --consistency")
+        raise UsageError(f"the model {model} has no isolation levels", "leave out --consistency")

@@ -147,7 +147,7 @@ def _appends(parts: Parts, facts: Facts) -> _Appends:
     elements = freeze_all([*map(parts.values.__getitem__, at.tolist())])
     for place, (of, element) in enumerate(zip(key.tolist(), elements, strict=True)):
         if places[of].setdefault(element, place) != place:
-            why = f"{show(thaw(element))} was appended to {facts.name(of)} twice, so nobody can tell whose it is"
+            why = f"{show(thaw(element))} was appended to {facts.name(of)} twice, so its writer is ambiguous"
             facts.undecided.setdefault(of, why)
     order = np.argsort(key, kind="stable")
     is_last = np.zeros(len(at), np.bool_)
@@ -210,7 +210,7 @@ def _seen(
         is_repeatable: the level lets it see a single version, so only the first one is returned.
     """
     every = freeze_all([value for _, is_read, value in parts if not is_read])
-    count = 0  # so many of these elements were appended so far
+    count = 0  # this many of these elements were appended so far
     known: list[tuple[int, list[Any]]] = []
     for at, is_read, version in parts:
         if not is_read:

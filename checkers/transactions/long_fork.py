@@ -45,7 +45,7 @@ class LongFork:
         """Decide the history.
 
         Raises:
-            HistoryError: an operation is no such transaction.
+            HistoryError: an operation is not a valid transaction.
         """
         parts = transactions_of(history, "w").parts
         reads: dict[int, dict[Any, Any]] = defaultdict(dict)  # by transaction, what it read from each key

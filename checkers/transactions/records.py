@@ -96,7 +96,7 @@ def transactions_of(history: History, write: str) -> Transactions:
         write: the name of its writes, "w" or "append".
 
     Raises:
-        HistoryError: an operation is no such transaction.
+        HistoryError: an operation is not a valid transaction.
     """
     columns = history.columns
     is_known = columns.outcome == OK
@@ -129,7 +129,7 @@ def numbered(names: list[Any]) -> tuple[Numbers, list[Any]]:
 
 
 def _malformed(history: History, events: Sequence[Op], write: str) -> Exception:
-    """Return the error that names the first event that is no transaction."""
+    """Return the error that names the first event that is not a transaction."""
     for event in events:
         try:
             _parts([event.value], write)

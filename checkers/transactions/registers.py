@@ -83,7 +83,7 @@ def _table(parts: Parts, initial: Any, facts: Facts) -> _Table:
     table = _Table(*columns, key_of, value_of, values, writer, is_initial, order)
     for again in np.flatnonzero(np.bincount(writes, minlength=len(versions)) > 1).tolist():
         key = int(key_of[again])
-        why = f"{table.value(again)} was written to {facts.name(key)} twice, so nobody can tell whose it is"
+        why = f"{table.value(again)} was written to {facts.name(key)} twice, so its writer is ambiguous"
         facts.undecided.setdefault(key, why)
     for key in key_of[is_initial & (writer >= 0)].tolist():
         facts.undecided[key] = f"{show(initial)} was written to {facts.name(key)}, and it is also the initial value"

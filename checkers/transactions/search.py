@@ -20,7 +20,7 @@ Pair = tuple[int, int]
 """The statement that one interval comes before another one."""
 
 _STEPS_PER_PAIR: Final = 50
-"""A statement costs about as much time as so many steps of the kernel."""
+"""A statement costs about as much time as this many steps of the kernel."""
 
 
 class Effort(NamedTuple):
@@ -138,7 +138,7 @@ class Search:
         return wrong, [*earlier]
 
     def _take_back(self, kept: int) -> None:
-        """Remove all but so many assumptions, and the statements that came after them."""
+        """Remove all but this many assumptions, and the statements that came after them."""
         while len(self._trail) > self._assumed[kept]:
             self._order.remove(self._trail[-1][0])
             del self._depth[self._trail.pop()]

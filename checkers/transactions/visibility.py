@@ -23,7 +23,7 @@ from kingslayer.checkers.transactions.search import Effort
 from kingslayer.history.verdict import Status
 
 BLOCK: Final = 8192
-"""So many writers are followed at a time. That bounds the memory."""
+"""This many writers are followed at a time. That bounds the memory."""
 
 
 def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[Status, Numbers]:

@@ -22,7 +22,7 @@ from kingslayer.checkers.transactions.search import Effort, Search
 from kingslayer.history.verdict import Status
 
 PRUNED_MAX: Final = 30_000
-"""Pruning is quadratic. It is done for graphs of up to so many nodes, and needs 100 MB then."""
+"""Pruning is quadratic. It is done for graphs of up to this many nodes, and needs 100 MB then."""
 
 
 class WriteOrder:

@@ -44,7 +44,7 @@ class WatchChecker:
     - "revision went back": a later write or look has no greater revision. "revision given twice".
     - "refused without compaction".
 
-    Cannot detect: a watch that is late or silent for ever, because what follows its last change is no evidence. Several
+    Cannot detect: a watch that is late or silent forever, because what follows its last change proves nothing. Several
     keys may change at one revision, so at the revision of its last change only what the watch delivered counts. The
     same holds for the first revision of a watch from now. Compacted revisions count only for watches that began there.
     Where a watch delivers no values, no values are compared, and a reason says so. Another reason says where all

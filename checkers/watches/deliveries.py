@@ -20,7 +20,7 @@ Column = NDArray[np.int64]
 _CODES_MAX: Final = 1 << 62
 
 _TABLE: Final = 4
-"""Changes are grouped by a table if it has at most so many times as many entries as there are deliveries."""
+"""Changes are grouped by a table if it has at most this many times as many entries as there are deliveries."""
 
 
 @dataclass(frozen=True)

@@ -133,7 +133,7 @@ class KnownChanges:
 
         Args:
             key, name: what was delivered.
-            number: so many deliveries of the same had writes of unknown outcome before.
+            number: this many deliveries of the same had writes of unknown outcome before.
             tried: whether there is any write of unknown outcome.
         """
         same = (write for write in self._history.writes if (write.key, write.name) == (key, name))

@@ -123,7 +123,7 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
             told, changes = max(revision for _, revision in watch.progress), due[watch.prefix]
             owed = changes[bisect_left(changes, (max(bounds), "")) : bisect_left(changes, (told + 1, ""))]
             if missed := next((change for change in owed if change not in delivered), None):
-                yield _missed(known, watch, missed, f"told of its progress to revision {told}, but had not delivered")
+                yield _missed(known, watch, missed, f"reported progress to revision {told}, but had not delivered")
 
 
 def _after_progress(watch: Watch) -> Finding | None:
@@ -134,7 +134,7 @@ def _after_progress(watch: Watch) -> Finding | None:
             told = max(told, notifications.pop()[1])
         if revision <= told:
             delivered = f"{watching(watch)} delivered the change of {key} at revision {revision}"
-            summary = f"{delivered} after it had told of its progress to revision {told}"
+            summary = f"{delivered} after it had reported progress to revision {told}"
             return Finding("out of order", summary, watch.operation.events, watch.prefix)
     return None
 

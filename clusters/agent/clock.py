@@ -30,9 +30,9 @@ class Clock(Part):
 
     def do_skew(self, steps: Sequence[Sequence[float]], clocks: list[str]) -> None:
         if not steps or not clocks or not set(clocks) <= set(CLOCKS):
-            raise Refused(f"a skew needs steps, and clocks out of {', '.join(CLOCKS)}")
+            raise Refused(f"a clock skew needs at least one step, and its clocks must be among {', '.join(CLOCKS)}")
         if any(seconds < STEP_S_MIN or not -0.99 <= rate <= 100 for seconds, _, rate in steps):
-            raise Refused(f"a step of a skew takes at least {STEP_S_MIN:g} s, and its drift is -0.99 to 100")
+            raise Refused(f"each step of a skew must last at least {STEP_S_MIN:g} s, with a drift from -0.99 to 100")
         self.image = self.image or Image.own()
         self.steps = [(seconds, int(offset), rate) for seconds, offset, rate in steps]
         self.clocks, self.trouble = tuple(clocks), ""

@@ -2,7 +2,7 @@
 
 Seccomp cannot tell a socket from a file, and most writes of a server are to sockets. The agent does not see that a
 descriptor is closed, and that a file gets its number. So a look is trusted only for a small share of the time for which
-the connection has lasted. If that is wrong, a few writes are no visits; no call is ever held because of it.
+the connection has lasted. If that is wrong, a few writes are not visits; no call is ever held because of it.
 """
 
 from __future__ import annotations

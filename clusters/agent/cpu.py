@@ -1,4 +1,4 @@
-"""The server's processor time: its processes are stopped for a share of each period."""
+"""The server's CPU time: its processes are stopped for a share of each period."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Cpu(Part):
 
     def do_throttle(self, period_s: float, share: float) -> None:
         if share and (period_s < PERIOD_S_MIN or not 0 < share <= SHARE_MAX):
-            raise Refused(f"a period takes at least {PERIOD_S_MIN:g} s, and a share is at most {SHARE_MAX:g}")
+            raise Refused(f"the period must be at least {PERIOD_S_MIN:g} s, and the share at most {SHARE_MAX:g}")
         if self.stopped:
             self._send(signal.SIGCONT)
         self.period_s, self.share, self.stopped = period_s if share else 0.0, share, False

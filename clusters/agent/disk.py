@@ -56,7 +56,7 @@ class Disk(Part):
         try:
             self.volume = Volume(machine.folder, machine.release_image)
         except (OSError, Refused) as error:
-            raise Refused(f"it can have no disk of its own, which takes loop devices: {error}") from None
+            raise Refused(f"the node cannot get its own disk, which needs loop devices: {error}") from None
         self.canary = os.path.join(machine.folder, CANARY)
         self.fault = ""  # the one that is active
         self.next_look_s = 0.0
@@ -86,7 +86,7 @@ class Disk(Part):
     def do_fail(self, how: str) -> None:
         self.require_healthy()
         begin = {"full": self.volume.fill, "read-only": self.volume.fail}[how]
-        self.fault = how  # set first: a fault that fails half-way must be mended, too
+        self.fault = how  # set first: a fault that fails half-way must be repaired, too
         begin()
 
     def do_mend(self) -> None:

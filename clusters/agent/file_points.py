@@ -48,7 +48,7 @@ ADDRESS_BITS = (1 << 63) - 1  # an offset in /proc/PID/mem is signed
 PATH_BYTES_MAX = 4096
 SITES_MAX = 1000
 START_CALLS = 100
-"""So many calls of a server count as its start. Only faults make those come again, so they have no rhythm."""
+"""A server's first calls, up to this many, are start-up I/O, and are ignored when periods are estimated."""
 RARE_VISITS_MAX = 100
 NUMBERED = re.compile(r"[A-Za-z]*\d[A-Za-z\d]*(?:[-_.][A-Za-z]*\d[A-Za-z\d]*)*")
 """Words with digits. They count files or make them unique, and are written as *."""
@@ -210,7 +210,7 @@ def mapped_at(process: str, place: int) -> str:
 
 @functools.lru_cache(SITES_MAX)
 def site_of(call: str, path: str, folder: str) -> str:
-    """Return the site of a call on a file; empty if that is no data file in the node's folder, which ends with "/"."""
+    """Return the site of a call on a file; empty unless it is a data file in the node's folder, which ends with "/"."""
     _, inside, name = f"{path.removesuffix(' (deleted)')}/".rpartition(folder)
     name = name.removeprefix(f"{CHANGES}/merged/")
     if not inside or (name.startswith(".kingslayer-") and not name.startswith(CHANGES)):

@@ -24,7 +24,7 @@ class Files(Part):
     @as_server()
     def do_damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
         if self.machine.family():
-            raise Refused("the server runs: its files can be damaged only while it is dead")
+            raise Refused("the server is running, but its files can be damaged only while it is down")
         return self.folder.damage(how, patterns, share)
 
     def heal(self) -> None:

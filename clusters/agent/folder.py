@@ -61,13 +61,13 @@ class Folder:
             return b""
         copies, self.copies = self.copies, {}
         if not copies:
-            raise Refused("there are no old copies")
+            raise Refused("there is no earlier copy of the files to roll back to")
         return copies.get(path, (b"", 0))[0]
 
     def put_copies_back(self, paths: list[str]) -> int:
         """Replace files by their old copies; return the position of the change, which is the start."""
         if not self.copies:
-            raise Refused("there are no old copies")
+            raise Refused("there is no earlier copy of the files to roll back to")
         for path in paths:
             os.unlink(path)
         for path, (data, size) in self.copies.items():
@@ -91,7 +91,7 @@ def damage(path: str, before: bytes, how: str, share: float) -> int:
     """
     used = len(before.rstrip(b"\0"))
     if not used:
-        raise Refused(f"nothing is written in {os.path.basename(path)}")
+        raise Refused(f"there is no data to damage in {os.path.basename(path)}")
     at = min(int(used * share), used - 1)
     flipped = before[:at] + bytes([before[at] ^ 1 << at % 8]) + before[at + 1 :]
     write(path, flipped if how == "flip" else before[:at])

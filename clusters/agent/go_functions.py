@@ -16,9 +16,9 @@ HEADER = re.compile(rb"\xff\xff\xff\0\0[\x01\x04]\x08")
 GO_1_2, GO_1_16, GO_1_18, GO_1_20 = 0xFB, 0xFA, 0xF0, 0xF1
 TEXT_WORD = 22  # of runtime.moduledata, whose first word points to the table
 MAIN_PACKAGE = re.compile(rb"\xe6\xd6\x18\xe6path\t((?:(?:github|gitlab)\.com/)?[\w.-]+)[/\n]")
-"""In the information about the build: how the paths of the makers' packages begin."""
+"""In the information about the build: the path prefix of the project's own packages."""
 UNSAFE = re.compile(r"(runtime|syscall|internal|type)[./:]|go:|go\.\w+$|[^.]*$")
-"""No breakpoints: this code also runs in signal handlers and in forked children, or is no function."""
+"""No breakpoints: this code also runs in signal handlers and in forked children, or is not a function."""
 
 Memory = list[tuple[int, bytes]]
 """Pieces of a process's memory, each with its address."""
@@ -29,7 +29,7 @@ class Program(NamedTuple):
 
     Attributes:
         functions: their names, by the distance of their entry from the program's first address.
-        own: a regular expression for the functions that its makers wrote.
+        own: a regular expression for the project's own functions.
     """
 
     functions: dict[int, str]
@@ -95,7 +95,7 @@ def start_of_text(memory: Memory, table: int, names: int) -> int:
 
 
 def own_functions(memory: Memory) -> str:
-    """Return a pattern for the makers' functions; if they are unknown, for all outside of the standard library."""
+    """Return a pattern for the project's own functions; if they are unknown, for all outside the standard library."""
     for _, data in memory:
         if (found := MAIN_PACKAGE.search(data)) and found[1] != b"command-line-arguments":
             return rf"^(main\.|{re.escape(found[1].decode())}[/.])"

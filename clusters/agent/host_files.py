@@ -1,4 +1,4 @@
-"""Shows files of a host to the server. A node that is no container of its own uses the host's files.
+"""Shows files of a host to the server. A node that is not a container of its own uses the host's files.
 
 The host may lack a path that the server needs, or close a folder above it to other users, as the home of root. On the
 node, an empty file system then covers the folder in question, and the files are mounted there. The host does not see

@@ -68,7 +68,7 @@ def spawn_in(machine: Machine, root: dict[str, Any], argv: list[str], **options:
 
 
 def enter(root: dict[str, Any], folder: str, ip: str) -> None:
-    """In a child with the agent's rights: make the image its root folder, with the node's folder at its usual place."""
+    """In a child with the agent's privileges: make the image its root, with the node's folder at its usual path."""
     call("unshare", NEW_MOUNTS | NEW_HOSTNAME)
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     if root["hostname"]:

@@ -73,7 +73,7 @@ class Jobs:
                 self.selector.unregister(job.pipe)
 
     def finish(self, pid: int, code: int) -> dict[str, Any] | None:
-        """Return the reply of a child that has ended; None if it is no job.
+        """Return the reply of a child that has ended; None if it is not a job.
 
         A grandchild may keep the pipe open, so its end is not waited for.
         """

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kingslayer.clusters.agent.seccomp import Seccomp
 
 KILL_TIMEOUT_S = 2.0
-"""So much is kept of the last output of a server that ends by itself: a panic with its stack trace."""
+"""How much is kept of the last output of a server that exits by itself: enough for a panic with its stack trace."""
 
 
 class Machine:
@@ -43,7 +43,7 @@ class Machine:
             kingslayer.api.nodes.ServerEnd.
         life: of the last server: when it started (CLOCK_MONOTONIC in ns), its log, and the size of that log then.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
-        select: waits for the selector, for at most so many seconds.
+        select: waits for the selector, for at most this many seconds.
         spawn: starts a child of the agent; see rights.spawn.
         stopped: called with the id and the status of each thread that the agent traces, when it stops.
         untraced: returns a context in which the agent traces no thread, so that another process can.

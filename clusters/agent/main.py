@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 READ_BYTES_MAX = 4 << 20  # in one reply, before base64
 WAIT_S = 0.2  # for requests, at most
-STALL_NS = 500_000_000  # if the agent wakes up so late, the machine has stalled
+STALL_NS = 500_000_000  # if the agent wakes up this late, the machine has stalled
 FIRST_FREE_PORT = "/proc/sys/net/ipv4/ip_unprivileged_port_start"
 """The first port that servers may use without a capability."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 GAP_S_MIN = 0.5
 """Visits that are closer belong to the same piece of work."""
 OVERDUE = 3
-"""After so many periods without a visit, no more is expected."""
+"""After this many periods without a visit, no more is expected."""
 
 
 class Rhythms:

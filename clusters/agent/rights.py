@@ -1,4 +1,4 @@
-"""The rights of the node's processes: the agent has those that faults need, and the server has none.
+"""The privileges of the node's processes: the agent has those that faults need, and the server has none.
 
 The server and all commands that a system runs on the node belong to a user of their own, and have no capability. If the
 agent does not run as root, there is no other user: then they belong to the same user as the agent.
@@ -38,12 +38,12 @@ def spawn(
     beside: Sequence[str] = (),
     **options: Any,
 ) -> subprocess.Popen[bytes]:
-    """Start a child with the server's rights that ends with this process.
+    """Start a child with the server's privileges that ends with this process.
 
     Args:
         argv: its command line.
         folder: its working directory.
-        first: called in the child while it still has the agent's rights.
+        first: called in the child while it still has the agent's privileges.
         last: called in the child just before its program starts.
         beside: the command line of a program that runs as the child's child.
         options: for subprocess.Popen.

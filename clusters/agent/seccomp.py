@@ -55,7 +55,7 @@ RECEIVE, SEND, SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082104
 ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
 STDERR = 2
 CONDITIONS = {
-    **dict.fromkeys(STREAMED, (0, JUMP_IF_MORE, STDERR)),  # what the server prints is no data
+    **dict.fromkeys(STREAMED, (0, JUMP_IF_MORE, STDERR)),  # what the server prints is not data
     "open": (1, JUMP_IF_SET, os.O_TRUNC),
     "openat": (2, JUMP_IF_SET, os.O_TRUNC),
 }

@@ -20,7 +20,7 @@ from kingslayer.clusters.agent.processes import LIBC, Refused, tool
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user
 
 BYTES = 1 << 30  # sparse: what is never written takes no space
-COMMIT_S = 600  # so long that the journal is written only when a program flushes
+COMMIT_S = 600  # long enough that the journal is written only when a program flushes
 LOOP_CONTROL, LOOP_CONTROL_NUMBERS, LOOP_MAJOR = "/dev/loop-control", (10, 237), 7
 LOOP_CONFIGURE, LOOP_GET_FREE = 0x4C0A, 0x4C82
 LOOP_FLAGS = struct.Struct("52xI")  # of struct loop_info64, from its start
@@ -152,7 +152,7 @@ def attach(image: str) -> tuple[str, int]:
                     raise
             else:
                 return path, device
-        raise Refused(f"other programs took each of {TRIES} free loop devices first")
+        raise Refused(f"no loop device is available: other programs were quicker in each of {TRIES} attempts")
     finally:
         os.close(descriptor)
 

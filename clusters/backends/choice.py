@@ -66,7 +66,7 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
         ClusterError: no backend works; the hint says for each what to do.
     """
     if hosts and wanted not in ("", SSH):
-        raise UsageError(f"the backend {wanted} has no hosts", "leave out --hosts, or use --backend ssh")
+        raise UsageError(f"the backend {wanted} cannot be used with --hosts", "leave out --hosts, or use --backend ssh")
     wanted = SSH if hosts else wanted
     supported = [*map(backend_name, system.backends)]
     names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]

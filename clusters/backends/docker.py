@@ -161,7 +161,7 @@ def node_options(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
 
 
 def rights(paths: Sequence[Path], parts: Collection[str]) -> list[str]:
-    """Return the options of `docker run` that give such a node more than a container's usual rights."""
+    """Return the options of `docker run` that give such a node more than a container's usual capabilities."""
     capabilities = _capabilities(paths, parts)
     return [
         *(f"--cap-add={capability}" for capability in capabilities),

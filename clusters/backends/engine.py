@@ -136,7 +136,7 @@ def explain(said: str) -> ClusterError:
     lower = said.lower()
     if "permission denied while trying to connect" in lower or "permissionerror" in lower:
         hint = "sudo usermod -aG docker $USER, then log in again"
-        return ClusterError("this user may not use the Docker engine", hint)
+        return ClusterError("this user has no permission to use the Docker engine", hint)
     if any(words in lower for words in _NO_ENGINE):
         return ClusterError("no Docker engine answers", "start it (systemctl start docker), or set DOCKER_HOST")
     if "install paramiko" in lower:

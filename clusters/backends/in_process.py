@@ -113,7 +113,7 @@ class MemoryNode:
                 f"{self.name}: a simulated node runs no image and only one program", "use another backend"
             )
         if self._state != "dead":
-            raise ClusterError(f"{self.name}: its server is {self._state} already", "kill it before you start it")
+            raise ClusterError(f"{self.name}: its server is already {self._state}", "kill it before you start it")
         self.starts += 1
         self._log = log
         self.note(f"start {self.starts}: {' '.join(argv)}")
@@ -227,7 +227,7 @@ class MemoryBackend:
         self.name = name
         self._network = Network()
         self.lacks = {part: f"nodes in memory have no {part}" for part in missing_parts(MemoryNode(Network(), "", ""))}
-        self.lacks[CLIENT_PROCESSES] = "nodes in memory can be reached only from the harness's own process"
+        self.lacks[CLIENT_PROCESSES] = "simulated nodes can be reached only from the kingslayer process"
         self.lacks[RELAYS] = "nodes in memory have no sockets"
 
     def probe(self) -> Unavailable | None:
@@ -241,7 +241,9 @@ class MemoryBackend:
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if len(names) > NODES_MAX:
-            raise UsageError(f"{len(names)} nodes in memory: at most {NODES_MAX} have an address", "use fewer nodes")
+            raise UsageError(
+                f"{len(names)} nodes are too many: a simulated cluster has at most {NODES_MAX}", "use fewer nodes"
+            )
         nodes = [self._node(name, f"192.0.2.{number}") for number, name in enumerate(names, 1)]
         self._network.nodes = {node.ip: node for node in nodes}
         return list(nodes)

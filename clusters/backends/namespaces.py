@@ -79,7 +79,7 @@ def effective_capabilities() -> int:
 def has_loop_devices() -> bool:
     """Return whether this process may create and mount loop devices, also in its namespaces."""
     if Path("/proc/self/uid_map").read_text().split() != ["0", "0", str(2**32 - 1)]:
-        return False  # a user namespace of its own has no rights on the host's devices
+        return False  # a user namespace of its own has no access to the host's devices
     return bool(effective_capabilities() >> CAP_SYS_ADMIN & 1) and os.access("/dev/loop-control", os.W_OK)
 
 

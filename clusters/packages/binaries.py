@@ -51,7 +51,7 @@ def copy_binary(path: Path) -> Installed:
     head = _head(path)
     if head.startswith(b"#!"):
         if not os.access(path, os.X_OK):
-            raise UsageError(f"{path} is not executable", "make it so with chmod +x")
+            raise UsageError(f"{path} is not executable", "make it executable with chmod +x")
         script = path.resolve()
         return Installed((script,), (str(script),))
     if head in _MACH_O:

@@ -15,7 +15,7 @@ from kingslayer.clusters.packages.fetch import partial_folder
 from kingslayer.clusters.packages.sources import SourceError, run
 
 KEEP_S: Final = 7 * 24 * 3600
-"""A copy that no run has used for so long is removed: every build of the user adds one."""
+"""A copy that no run has used for this long is removed: every build of the user adds one."""
 
 
 def copy_once(name: str, what: object, fill: Callable[[Path], None]) -> Path:

@@ -51,7 +51,7 @@ def ensure(server: Server) -> Path:
     """Return the folder with a server's files in the cache, after fetching them if they are missing.
 
     Raises:
-        UsageError: the makers have no such release, and nobody else is asked for it.
+        UsageError: upstream has no such release, and no other source is asked for it.
         ClusterError: no source has them, or the cache cannot be written.
     """
     folder = cache_folder() / f"{server.name}-{server.version}-{platform.machine()}"
@@ -80,7 +80,7 @@ def find(files: Path, *patterns: str) -> Path:
     for pattern in patterns:
         for path in sorted(files.glob(pattern)):
             return path
-    raise ClusterError(f"{files} lacks {patterns[0]}", f"remove {files}, then run again to fetch it anew")
+    raise ClusterError(f"{files} lacks {patterns[0]}", f"remove {files}, then run again to download it again")
 
 
 def libraries(files: Path) -> str:

@@ -33,7 +33,7 @@ PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class Image(NamedTuple):
-    """An unpacked image, and how its makers start it.
+    """An unpacked image, and its default command.
 
     Attributes:
         id: the engine's, which is a hash of the content.

@@ -1,6 +1,6 @@
-"""Where servers come from: the makers' releases, conda-forge, and wheels. Debian's packages are in debian.py.
+"""Where servers come from: upstream releases, conda-forge, and wheels. Debian's packages are in debian.py.
 
-Each source checks what it has downloaded: by a hash in SHA256SUMS, by the makers' published checksum, or by its client.
+Each source checks what it has downloaded: by a hash in SHA256SUMS, by upstream's published checksum, or by its client.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DOWNLOAD_BYTES_MAX: Final = 200 * 1024 * 1024
 SUMS: Final = Path(__file__).with_name("SHA256SUMS")
 """Pinned archives, as `sha256sum` lists them, in folders with the server's name and version."""
 MIRROR: Final = "KINGSLAYER_MIRROR"
-"""The variable with a URL that stands for the makers' sites: https://HOST/PATH is asked for as URL/HOST/PATH. The
+"""The variable with a URL that stands for the upstream sites: https://HOST/PATH is asked for as URL/HOST/PATH. The
 value "none" leaves these sites out."""
 GLIBC: Final = (2, 36)
 """The C library of Debian 12, and so of the image of the nodes."""
@@ -53,11 +53,11 @@ class Source(Protocol):
 
 
 class NotPublished(SourceError):
-    """The makers' site answers, and has no such release."""
+    """The upstream site answers, and has no such release."""
 
 
 class Release(NamedTuple):
-    """An archive that the makers of a server publish.
+    """An archive that upstream publishes.
 
     Attributes:
         url: of the archive.
@@ -78,7 +78,7 @@ class Release(NamedTuple):
         return [archive]
 
     def _published(self, name: str) -> list[str]:
-        """Return the makers' checksums of a file. In a list for one file, the name may be missing."""
+        """Return upstream's checksums of a file. In a list for one file, the name may be missing."""
         lines = (line.split() for line in self._download(self.checksums).decode(errors="replace").splitlines())
         return [
             words[0].lower() for words in lines if words and all(Path(w.lstrip("*")).name == name for w in words[1:])
@@ -86,14 +86,14 @@ class Release(NamedTuple):
 
     def _download(self, url: str) -> bytes:
         if not (url := mirrored(url)):
-            raise SourceError(f"{self}: {MIRROR} is none")
+            raise SourceError(f"{self}: skipped because {MIRROR} is set to none")
         try:
             with urllib.request.urlopen(url, timeout=CONNECT_TIMEOUT_S) as reply:  # noqa: S310 - ours, or the user's
                 data: bytes = reply.read(DOWNLOAD_BYTES_MAX + 1)
         except HTTPError as error:
             error.close()
             raise (NotPublished if error.code == HTTPStatus.NOT_FOUND else SourceError)(f"{url}: {error}") from error
-        except (OSError, HTTPException, ValueError) as error:  # a ValueError: the mirror is no URL
+        except (OSError, HTTPException, ValueError) as error:  # a ValueError: the mirror is not a URL
             raise SourceError(f"{url}: {error}") from error
         if len(data) > DOWNLOAD_BYTES_MAX:
             raise SourceError(f"{url}: it has more than {DOWNLOAD_BYTES_MAX} bytes")
@@ -130,7 +130,7 @@ class Conda(NamedTuple):
 
 
 class Wheel(NamedTuple):
-    """A wheel, from the package index that pip is configured for. Others than the makers build it, so it comes last."""
+    """A wheel, from the package index that pip is configured for. A third party builds it, so it comes last."""
 
     project: str
     release: str
@@ -151,7 +151,7 @@ class Wheel(NamedTuple):
 
 
 def mirrored(url: str) -> str:
-    """Return where to ask for a URL of a maker's site; "" if the user leaves these sites out."""
+    """Return where to ask for a URL of an upstream site; "" if the user leaves these sites out."""
     mirror = os.environ.get(MIRROR, "")
     return "" if mirror == "none" else f"{mirror.rstrip('/')}/{url.partition('://')[2]}" if mirror else url
 
@@ -166,7 +166,7 @@ def _require(archive: Path, digests: Sequence[str]) -> None:
     data = archive.read_bytes()
     digest = hashlib.sha256(data).hexdigest()
     if digest not in digests and hashlib.sha512(data).hexdigest() not in digests:
-        raise SourceError(f"{archive.name} is refused: its SHA-256, {digest}, is not that of a known file")
+        raise SourceError(f"{archive.name} is rejected: its SHA-256, {digest}, is not the expected one")
 
 
 def conda_client() -> str | None:

@@ -11,7 +11,7 @@ LISTENS: Final = "0A"
 
 
 def loopback(length: int, number: int) -> str:
-    """Return an address of this host with so many characters, another one for each of many successive numbers."""
+    """Return an address of this host with this many characters, another one for each of many successive numbers."""
     parts, digits = ["127"], length - len("127...")
     for left in (2, 1, 0):
         width = max(1, min(3, digits - left))

@@ -20,7 +20,7 @@ from kingslayer.api.relays import Echo, Trouble
 from kingslayer.clusters.relay.forwarding import LOOPBACK, PIECE_BYTES, Relay
 
 QUIET_S: Final = 0.02
-"""A test request is given up when the relay has hit it, and nothing has come for so long."""
+"""A test request is given up when the relay has hit it, and nothing has come for this long."""
 PROBE_S: Final = 10.0
 
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 CHANGES_KEPT: Final = 10_000
-"""So many of the latest changes are kept at least."""
+"""This many of the latest changes are kept at least."""
 
 
 class Value(NamedTuple):

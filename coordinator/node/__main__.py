@@ -82,7 +82,7 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
         code = REMOVED
         why = "this node was removed from the cluster; to come back, delete its folder and use --join"
     except OSError as error:
-        code, why = CANNOT_RUN, f"cannot go on: {error}"
+        code, why = CANNOT_RUN, f"cannot continue: {error}"
     except Exception as error:
         _unexpected(log, error)
         raise

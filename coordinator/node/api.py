@@ -47,7 +47,7 @@ from kingslayer.coordinator.node.transaction_api import TRANSACTION_ROUTES
 NOT_ALLOWED: Final = 405
 LEVELS_MAX: Final = 100
 WAIT_US_MAX: Final = 4_000_000
-"""A request can wait so long for a key. The node answers every request somewhat later than this."""
+"""A request can wait this long for a key. The node answers every request somewhat later than this."""
 
 
 def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes | Fields) -> Outcome | None:

@@ -23,7 +23,7 @@ from kingslayer.coordinator.raft.messages import Entry, Snapshot
 from kingslayer.coordinator.raft.versions import FORMAT, require_known
 
 SPACE_BYTES: Final = 8 << 20
-"""The file grows by so much at once: a flush is slower if it also has to store a new length."""
+"""The file grows by this much at once: a flush is slower if it also has to store a new length."""
 
 
 class Write(NamedTuple):

@@ -8,7 +8,7 @@ from kingslayer.coordinator.raft.members import Configuration
 
 TICK_S: Final = 0.02
 GREETING_TICKS: Final = 25
-"""Each node sends its load to all others so often."""
+"""Each node sends its load to all others at this interval."""
 HEALTHY_TICKS: Final = 100
 
 

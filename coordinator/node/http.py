@@ -58,7 +58,7 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request 
         admits: says whether a client with this header `Authorization` may ask.
 
     Raises:
-        BadRequestError: this is no request, or one that may not be made. Nobody knows where the next one begins.
+        BadRequestError: this is not a request, or one that may not be made. Nobody knows where the next one begins.
     """
     end = received.find(_HEAD_END, 0, HEAD_BYTES_MAX)
     if end < 0:

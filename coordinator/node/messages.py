@@ -50,7 +50,7 @@ class Greeting(NamedTuple):
 
 
 class Farewell(NamedTuple):
-    """The node that gets this is no member any more."""
+    """The node that gets this is not a member any more."""
 
     node: int
 

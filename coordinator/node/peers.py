@@ -30,7 +30,7 @@ VERSION: Final = 4
 CONNECT_S: Final = 0.5
 RETRY_S: Final = 0.1
 ACK_TIMEOUT_MS: Final = 1000
-"""A connection is dropped if the other side confirms nothing for so long, as behind a partition."""
+"""A connection is dropped if the other side confirms nothing for this long, as behind a partition."""
 WAITING_BYTES_MAX: Final = 16 << 20
 HELLO_BYTES_MAX: Final = 16 << 10
 REASON_BYTES_MAX: Final = 1000

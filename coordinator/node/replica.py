@@ -170,7 +170,7 @@ class Replica:
 
     @property
     def is_removed(self) -> bool:
-        """Whether this node is no member any more, and can end. A leader hands its leadership over first."""
+        """Whether this node is not a member any more, and can end. A leader hands its leadership over first."""
         return self._was_told or (self.me in self.state.members.now.former and self.raft.role is not Role.LEADER)
 
     @property

@@ -64,7 +64,7 @@ def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:
     """Return a time that was given in seconds.
 
     Raises:
-        BadRequestError: it is no time, or less than `least_s`.
+        BadRequestError: it is not a time, or less than `least_s`.
     """
     if type(value) not in (int, float) or not least_s <= value <= TIME_S_MAX:
         raise BadRequestError(f'"{name}" is not a number of seconds up to {TIME_S_MAX}')
@@ -75,7 +75,7 @@ def whole(value: Any, name: str) -> int:
     """Return a number of at least 0, also from text.
 
     Raises:
-        BadRequestError: it is no such number.
+        BadRequestError: it is not a valid number.
     """
     if type(value) is str and value.isascii() and value.isdigit() and len(value) < 20:
         value = int(value)
@@ -110,7 +110,7 @@ def checked_key(value: Any) -> str:
     """Return a key.
 
     Raises:
-        BadRequestError: it is no text, or empty, or too long.
+        BadRequestError: it is not text, or empty, or too long.
     """
     key = text(value, "the key")
     if len(key.encode()) > KEY_BYTES_MAX:

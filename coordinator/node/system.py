@@ -72,6 +72,6 @@ def lock(folder: Path) -> int | None:
 
 
 def limit_silence(connection: socket.socket, limit_ms: int) -> None:
-    """End a connection whose data are not acknowledged for so long. macOS keeps its own, longer limit."""
+    """End a connection whose data are not acknowledged for this long. macOS keeps its own, longer limit."""
     if option := getattr(socket, "TCP_USER_TIMEOUT", 0):
         connection.setsockopt(socket.IPPROTO_TCP, option, limit_ms)

@@ -11,7 +11,7 @@ from kingslayer.coordinator.machine.outcome import DONE, DROPPED, Outcome, outco
 from kingslayer.coordinator.machine.state import State
 
 PART_CHARACTERS: Final = 1 << 20
-"""A client gets so much at once, and more when it has read that."""
+"""A client gets this much at once, and more when it has read that."""
 
 
 class Watch:

@@ -40,7 +40,7 @@ class Piece(NamedTuple):
 
 PIECE_BYTES: Final = 1 << 16
 FRAME_BYTES_MAX: Final = 1 << 30
-"""What is longer is no message. One entry holds all requests that came during a flush, so it can be long."""
+"""What is longer is not a message. One entry holds all requests that came during a flush, so it can be long."""
 ENTRIES_BYTES_MAX: Final = 8 << 20
 """An Append has as many of its entries as fit into this, and one at least. The leader notices, and sends the others."""
 
@@ -61,7 +61,7 @@ _WRITERS: Final = {
 
 
 class MalformedError(Exception):
-    """These bytes are no message."""
+    """These bytes are not a message."""
 
 
 def frame(message: PeerMessage | Piece) -> bytes:
@@ -86,7 +86,7 @@ def take_message(received: bytearray) -> PeerMessage | Piece | None:
     """Take the first frame from these bytes, and return its message; None if it is not complete yet.
 
     Raises:
-        MalformedError: it is no message.
+        MalformedError: it is not a message.
     """
     if len(received) < _HEAD.size:
         return None

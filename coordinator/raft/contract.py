@@ -25,7 +25,7 @@ class Timing(NamedTuple):
 
     Attributes:
         heartbeat: between two heartbeats of a leader.
-        election: the election timeout. A follower waits at least so long for its leader, and less than twice as long.
+        election: the election timeout. A follower waits at least this long for its leader, and less than twice as long.
     """
 
     heartbeat: int = 3

@@ -13,7 +13,7 @@ from kingslayer.coordinator.raft.messages import Append, AppendReply, Install, S
 ENTRIES_MAX: Final = 1024
 """How many entries one message has at most."""
 UNANSWERED_MAX: Final = 4096
-"""A follower that has not answered for so many entries gets no more for the moment."""
+"""A follower that has not answered for this many entries gets no more for the moment."""
 
 _MATCH: Final[Callable[[Progress], int]] = attrgetter("match")
 _ROUND: Final[Callable[[Progress], int]] = attrgetter("round")

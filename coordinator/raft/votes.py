@@ -34,7 +34,7 @@ class Votes:
         return (request.last_term, request.last_index) >= (log.last_term, log.last)
 
     def start_count(self, majority: int) -> None:
-        """Begin to count the votes for this node, which needs so many, its own included."""
+        """Begin to count the votes for this node, which needs this many, its own included."""
         self._majority = majority
         self._granted = set()
 

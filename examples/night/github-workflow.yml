@@ -1,6 +1,6 @@
 # Copy this to .github/workflows/night.yml. It expects night.toml and known.toml at the top of the repository, and
 # kingslayer with the extras of your systems in requirements.txt.
-# Servers come from their makers. Redis and Java come from Debian's image, through the runner's Docker.
+# Servers come from their upstream releases. Redis and Java come from Debian's image, through the runner's Docker.
 name: night
 on:
   schedule:

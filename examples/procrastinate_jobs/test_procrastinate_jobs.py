@@ -14,7 +14,7 @@ from procrastinate.schema import SchemaManager
 from kingslayer import AnomalyFound, Workers
 
 STALLED_S = 0.4
-"""A worker without a heartbeat for so long has stalled. The default is 30 s."""
+"""A worker without a heartbeat for this long has stalled. The default is 30 s."""
 
 
 class Jobs:

@@ -33,7 +33,7 @@ def ending_with_us() -> Callable[[], None]:
 
 
 class _Timed(subprocess.Popen[bytes]):
-    """A process that notes its processor time before it is reaped, with that of the children that it has reaped."""
+    """A process that notes its CPU time before it is reaped, with that of the children that it has reaped."""
 
     processor_s = 0.0
 

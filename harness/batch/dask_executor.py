@@ -64,7 +64,7 @@ class DaskExecutor:
         try:
             yield
         except (Exception, CancelledError) as error:  # dask raises many kinds when its connection ends
-            raise ClusterError(f"the scheduler at {self._address} has gone away", _RESUME) from error
+            raise ClusterError(f"the scheduler at {self._address} is no longer reachable", _RESUME) from error
 
     def slots(self) -> int:
         with self._asking():

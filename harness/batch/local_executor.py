@@ -25,7 +25,7 @@ from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
-"""A run may take OUTER_S, for downloads, the boot and the check, and so many times its time limit."""
+"""A run may take OUTER_S, for downloads, the boot and the check, and this many times its time limit."""
 GRACE_S: Final = 60.0
 """How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
 

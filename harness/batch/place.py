@@ -14,7 +14,7 @@ from kingslayer.harness.batch.pool import Pool
 
 
 class Place(NamedTuple):
-    """This machine with so many `jobs` at a time; or, with the address of a `scheduler`, its workers."""
+    """This machine with this many `jobs` at a time; or, with the address of a `scheduler`, its workers."""
 
     jobs: int
     scheduler: str = ""

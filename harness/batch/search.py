@@ -67,7 +67,7 @@ def search_within(
         what = f"seed {config.seed} was valid when it was repeated, but not the first time: {why}"
         raise ContractError(what, UNREPEATABLE)
     if [each.summary for each in result.summary.anomalies] != [each.summary for each in summary.anomalies]:
-        observer.warn(f"seed {config.seed} had other anomalies the first time: {UNREPEATABLE}")
+        observer.warn(f"seed {config.seed} gave different anomalies when it was repeated: {UNREPEATABLE}")
     observer.verdict(result)
     return result, verdicts.total()
 
@@ -116,7 +116,7 @@ def _worst(
         if pool.is_stopped:
             raise KeyboardInterrupt
     if not found:
-        raise UsageError("the time was over before the first run", "give more with --for")
+        raise UsageError("the time budget ran out before the first run", "give more time with --for")
     if found.total() % TELL_EVERY:
         tell(progress())
     return undecided

@@ -38,7 +38,7 @@ RENAME = click.option(
     "renames",
     multiple=True,
     metavar="OLD=NEW",
-    help="Rename a member, type, operation or value, such as data=value,get=read,MISSING=null. OLD= ignores a member.",
+    help="Rename a field, type, operation or value, such as data=value,get=read,MISSING=null. OLD= ignores a field.",
 )
 
 
@@ -68,7 +68,7 @@ RENAME = click.option(
 @click.option(
     "--nil-is-a-value",
     is_flag=True,
-    help="A read of nil saw that nothing was written. By default it tells nothing, as in Jepsen.",
+    help="Treat a read of nil as proof that nothing was written. In Jepsen's files, it is ignored by default.",
 )
 @click.option(
     "--report",
@@ -91,8 +91,8 @@ def check(
 ) -> int:
     """Check recorded histories.
 
-    PATH is the folder of a run, a folder of Jepsen's store, or a history file: of kingslayer, Jepsen, Knossos,
-    Porcupine or elle-cli, JSON lines, or CSV. - is standard input.
+    PATH is the folder of a run, a folder in Jepsen's store, a history file, or - for standard input. A file can come
+    from kingslayer, Jepsen, Knossos, Porcupine or elle-cli, or be plain JSON lines or CSV.
     """
     with _fast_imports():
         from kingslayer.formats.detect import Choices
@@ -101,7 +101,7 @@ def check(
 
     _show_progress()
     if report and len(paths) > 1:
-        raise UsageError("--report is for a single history", "check each history with a command of its own")
+        raise UsageError("--report works only with a single history", "check each history with a command of its own")
     if report and report.exists() and paths[0].exists() and report.samefile(paths[0]):
         raise UsageError(f"{report}: the report would overwrite the history", "choose another file with --report")
     choices["renames"] = Renames.parse(renames)
@@ -134,7 +134,7 @@ def check(
         try:
             write_report(paths[0], report, history, summary, command_line(["kingslayer", *sys.argv[1:]]))
         except HarnessError as error:  # the verdict stands
-            output.warn(f"no report: {one_line(error.message)}")
+            output.warn(f"the report was not written: {one_line(error.message)}")
         else:
             say(one_line(f"report: {report}"), err=True)
     return summary.exit_code
@@ -162,7 +162,7 @@ def _show_progress() -> None:
     from kingslayer.harness.run.judge import COMPILE
 
     if not COMPILED:
-        output.warn(f"the kernels are not compiled. {COMPILE}")
+        output.warn(f"the checkers are not compiled. {COMPILE}")
     click.get_current_context().with_resource(progress.shown())
 
 

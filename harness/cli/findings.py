@@ -22,16 +22,19 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--kind", default="", metavar="NAME", help="The kind of anomaly to reproduce. By default, the first in the run."
 )
-@options.budget("Time budget. No run begins after it.", "10m")
+@options.budget("Time budget. No run starts after this time.", "10m")
 @click.option("--minutes", metavar="N", type=NumberRange(0), help="The same as --for, in minutes.")
 @options.jobs(4)
 @options.SCHEDULER
 def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jobs: int, scheduler: str) -> int:
     """Turn an invalid run into a small regression test.
 
-    This repeats the faults that came just before the anomaly in FOLDER, and varies them until it comes often. Then it
-    removes faults, nodes, clients and options. If the anomaly does not come again, no test is written and the exit code
-    is 3. After Ctrl-C, the test is written for the best run so far.
+    FOLDER is the folder of the run, such as store/latest. shrink first repeats the faults that came just before the
+    anomaly, and varies them until the anomaly appears reliably. Then it removes the faults, nodes, clients and options
+    that are not needed, and writes what is left as a pytest test.
+
+    If the anomaly never appears again, no test is written, and the exit code is 3. After Ctrl-C, the test is written
+    for the best case found so far. See docs/how-to-shrink.md.
     """
     from kingslayer.harness.batch.shrink import run
 
@@ -66,7 +69,9 @@ def triage(folder: Path, yes: bool) -> None:
     try:
         results = decoded((folder / JSON).read_bytes(), Results, folder / JSON)
     except (OSError, msgspec.DecodeError) as error:
-        raise UsageError(f"{folder} has no results of a night: {error}", "give one like store/latest-night") from None
+        raise UsageError(
+            f"{folder} has no results of a night: {error}", "give a folder such as store/latest-night"
+        ) from None
     path = (folder / results.known_file).resolve()
     known = [(each.key, each.signature) for each in read_known(path)]
     new = [each for each in results.new if (each.key, each.signature) not in known]

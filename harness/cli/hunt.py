@@ -18,7 +18,7 @@ from kingslayer.text.terminal import say
 
 @click.command("hunt")
 @click.argument("system", required=False, shell_complete=complete)
-@options.budget("Time limit of the hunt, with its shrinking.", "1h")
+@options.budget("Time budget of the whole hunt, including shrinking.", "1h")
 @click.option("--workload", default="", metavar="NAMES", shell_complete=complete, help="Use only these workloads.")
 @click.option(
     "--nemesis",
@@ -53,8 +53,11 @@ from kingslayer.text.terminal import say
 def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags: Any) -> int:
     """Search a system for bugs, and write a regression test for each.
 
-    The hunt chooses the workload, settings and faults of each run at random. Any option that you give applies to
-    every run. If the hunt is interrupted, the same command resumes it. See docs/how-to-hunt.md.
+    The hunt does many runs, each with a random workload, random settings and random faults. It then shrinks each new
+    finding to a pytest test. SYSTEM is as for `kingslayer run`.
+
+    Any option that you give applies to every run. If the hunt is interrupted, the same command resumes it. See
+    docs/how-to-hunt.md.
     """
     import msgspec
 

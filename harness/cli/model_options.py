@@ -39,7 +39,7 @@ _OPTIONS: Final = (
         "-m",
         default="",
         metavar="NAME",
-        help="What the history must agree with, such as cas-register. By default what the run's workload promises.",
+        help="The model to check against, such as cas-register. For a stored run, by default that of its workload.",
     ),
     click.option(
         "--consistency",
@@ -47,7 +47,7 @@ _OPTIONS: Final = (
         "-c",
         multiple=True,
         metavar="LEVELS",
-        help="Which isolation transactions must have, such as serializable,causal. By default strict-serializable.",
+        help="Isolation levels to check, such as serializable,causal. By default strict-serializable.",
     ),
     click.option(
         "--anomalies",
@@ -61,7 +61,7 @@ _OPTIONS: Final = (
         "-o",
         metavar="NUMBER",
         callback=_amount,
-        help="What all accounts of a bank hold together. By default what most reads saw.",
+        help="The expected total of all bank accounts. By default, the total that most reads saw.",
     ),
     click.option("--allow-negative-balances", "-n", is_flag=True, help="Accounts of a bank may be overdrawn."),
     click.option("--directory", "-d", hidden=True, expose_value=False, callback=_no_files),
@@ -105,5 +105,7 @@ def take_model(given: dict[str, Any]) -> ModelChoice:
     options = {name: given.pop(name) for name in ("total_amount", "allow_negative_balances")}
     options = {name: value for name, value in options.items() if value is not None and value is not False}
     if options and model != "bank":
-        raise UsageError(f"--{next(iter(options)).replace('_', '-')} is for a bank", "add --model bank")
+        raise UsageError(
+            f"--{next(iter(options)).replace('_', '-')} applies only to the model bank", "add --model bank"
+        )
     return ModelChoice(model, ",".join(levels), options)

@@ -16,7 +16,7 @@ from kingslayer.text.terminal import say
 
 @click.group("new")
 def new() -> None:
-    """Write files to start from."""
+    """Create template files for a new test."""
 
 
 @new.command("system")
@@ -25,7 +25,7 @@ def new() -> None:
 def system(name: str, toml: bool) -> None:
     """Write a System, its facets, a test and a README into the new folder NAME.
 
-    They test a small server that is written as well, so they run at once. Then put your own server in its place.
+    The folder also gets a small stand-in server, so the test runs right away. Then replace it with your own server.
     """
     module = name.lower().replace("-", "_")
     if not name.isascii() or not re.fullmatch("[a-z][a-z0-9_]{0,39}", module) or keyword.iskeyword(module):

@@ -47,7 +47,7 @@ SCHEDULER = click.option(
 
 
 def jobs(default: int | str) -> Callable[[Command], Command]:
-    """Return the flag --jobs. A `default` that is no number says what happens without it."""
+    """Return the flag --jobs. A `default` that is not a number says what happens without it."""
     text = "Number of runs at a time."
     number, shown = (default, True) if isinstance(default, int) else (None, default)
     return click.option(
@@ -68,7 +68,7 @@ def budget(text: str, default: str | None = None) -> Callable[[Command], Command
         except ValueError as error:
             raise click.BadParameter(str(error)) from None
 
-    text += " Write it like 90s, 10m or 1h30m."
+    text += " Examples: 90s, 10m, 1h30m."
     return click.option(
         "--for", "seconds", default=default, show_default=True, metavar="TIME", callback=seconds, help=text
     )
@@ -82,7 +82,7 @@ def is_typed(name: str) -> bool:
 def either(seconds: float | None, name: str, value: T, per_second: float = 1.0) -> float | T:
     """Return the budget of --for in the unit of an older flag that means the same, or else that flag's value."""
     if seconds is not None and is_typed("seconds") and is_typed(name):
-        raise click.UsageError(f"--for and --{name.replace('_', '-')} say the same here: give one of them")
+        raise click.UsageError(f"--for and --{name.replace('_', '-')} mean the same here: give only one of them")
     return value if seconds is None or is_typed(name) else seconds * per_second
 
 
@@ -158,7 +158,9 @@ def json_value(_: click.Context, __: click.Parameter, text: str | None) -> Any:
     try:
         value = msgspec.json.decode(text)
     except (ValueError, RecursionError) as error:
-        raise click.BadParameter(f"{cut(text)!r} is not JSON; text needs quotation marks, as in '\"a\"'") from error
+        raise click.BadParameter(
+            f"{cut(text)!r} is not valid JSON; a string needs quotation marks, as in '\"a\"'"
+        ) from error
     if is_too_deep(value):
         raise click.BadParameter(f"it has {TOO_DEEP}")
     return value

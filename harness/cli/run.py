@@ -40,9 +40,14 @@ from kingslayer.text.terminal import say
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
 
-    SYSTEM is a name from `kingslayer systems`, such as etcd; a name and a version, such as etcd:3.5.1; a file that
-    describes your own, by default kingslayer.toml; or a class of your own, such as my_module:MySystem. A file can
-    also describe the workers of a lock, an election or a job queue: see docs/how-to-programs.md.
+    \b
+    SYSTEM is one of:
+      etcd                a built-in system; `kingslayer systems` lists them
+      etcd:3.5.1          a built-in system with a version
+      FILE.toml           a description of your server; by default kingslayer.toml
+      my_module:MySystem  your own System class
+
+    FILE.toml can also describe programs that use a lock, an election or a job queue: see docs/how-to-programs.md.
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.batch import search
@@ -113,7 +118,7 @@ def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
     metavar="FAULTS",
     default=("none", "partition,pause,kill"),
     show_default=True,
-    help="Faults of a run, as of `run`. Give it once for each row of the table.",
+    help="Faults to inject, as for `run`. Repeat the option to get one row for each choice.",
 )
 @click.option(
     "--seeds",
@@ -134,8 +139,11 @@ def campaign(
 ) -> int:
     """Run many combinations of systems, workloads and faults.
 
-    Each row is a SYSTEM with one workload and one choice of faults. After an interruption, the same command resumes.
-    A FILE.toml describes a whole night instead, which fails only for findings that are new. See docs/how-to-night.md.
+    Each combination of a SYSTEM, a workload and a choice of faults is one row of the results. If the campaign is
+    interrupted, the same command resumes it.
+
+    In place of systems, you can give a FILE.toml that lists the combinations. Such a "night" fails only for new
+    findings. See docs/how-to-night.md.
     """
     import msgspec
 
@@ -164,14 +172,14 @@ def campaign(
             if outcomes:
                 say(f"grid: {campaign.write_grid(outcomes, store)}", err=True)
         except HarnessError as error:  # the verdicts stand
-            output.warn(f"no grid: {error}")
+            output.warn(f"the page of results was not written: {error}")
     if as_json:
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     if not results.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
     worst = campaign.worst(outcomes) if outcomes else 0
     if results.is_finished and (late := {*order} - {each.combination for each in outcomes}):
-        output.warn(f"the time was over before {len(late)} of {len({*order})} rows had a run")
+        output.warn(f"the time budget ran out before {len(late)} of {len({*order})} rows had a run")
         return worst or ClusterError.exit_code
     return worst if results.is_finished or worst == 1 else 130
 
@@ -191,11 +199,14 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     from kingslayer.harness.batch.night import formats, journal, run
 
     if len(words) > 1 or not words[0].endswith(".toml"):
-        raise UsageError("a night needs one FILE.toml, and no SYSTEM", "docs/how-to-night.md describes the file")
+        raise UsageError(
+            "a night's FILE.toml cannot be combined with other files or systems",
+            "docs/how-to-night.md describes the file",
+        )
     context = click.get_current_context()
     given = {each.opts[0] for each in context.command.params if options.is_typed(each.name or "")}
     if others := sorted(given - {"systems", "--for", "--jobs", "--scheduler", "--store", "--json"}):
-        raise UsageError(f"{others[0]} cannot be used with a file", f"say it in {words[0]}")
+        raise UsageError(f"{others[0]} cannot be used with a file", f"set it in {words[0]}")
     tell = partial(say, err=True)
     results = run.run_night(Path(words[0]), store, tell, flags["jobs"], flags["scheduler"], flags["seconds"])
     if as_json:

@@ -13,8 +13,15 @@ from kingslayer.text.terminal import say
 
 @click.command("serve")
 @click.argument("store", default="store", type=click.Path(path_type=Path))
-@click.option("--host", default="127.0.0.1", show_default=True, metavar="ADDRESS", help="Where to listen.")
-@click.option("--port", default=7380, show_default=True, metavar="N", type=click.IntRange(0, 65535), help="0: any.")
+@click.option("--host", default="127.0.0.1", show_default=True, metavar="ADDRESS", help="Address to listen on.")
+@click.option(
+    "--port",
+    default=7380,
+    show_default=True,
+    metavar="N",
+    type=click.IntRange(0, 65535),
+    help="Port to listen on. 0 picks a free one.",
+)
 def serve(store: Path, host: str, port: int) -> None:
     """Show stored runs and runs in progress in a browser.
 

@@ -23,12 +23,14 @@ _INDENT = 9
 @click.command("try")
 @click.argument("system", required=False, shell_complete=complete)
 @options.of_run("backend", "options")
-@click.option("--nodes", type=click.IntRange(1, 9), help="Nodes to start. Give 1 if a client talks to all of them.")
+@click.option(
+    "--nodes", type=click.IntRange(1, 9), help="Number of nodes. Give 1 if your client connects to all nodes."
+)
 def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
-    """Find mistakes in the code that tests a system.
+    """Find mistakes in a system's description or client code.
 
     This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
-    facet once, and loses requests and replies to see whether the clients send anything twice. It takes some seconds,
+    facet once, and drops requests and replies to see whether the clients send anything twice. It takes a few seconds,
     and leaves nothing behind.
     """
     from msgspec.structs import replace

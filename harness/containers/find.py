@@ -115,14 +115,14 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
     regular = [each for each in fitting if each.labels.get(ONE_OFF) != "True"]  # not those of `compose run`
     if not names:
         if not regular:
-            raise UsageError(f"no container runs{where}", hint)
+            raise UsageError(f"no container is running{where}", hint)
         return regular
     chosen: dict[str, Container] = {}
     for name in names:
         found = {each.id: each for each in fitting if each.is_called(name)}
         found |= {each.id: each for each in regular if each.labels.get(SERVICE) == name}
         if not found:
-            raise UsageError(f"no container or compose service {name!r} runs{where}", hint)
+            raise UsageError(f"no container or compose service {name!r} is running{where}", hint)
         if len({(each.labels.get(PROJECT), each.labels.get(SERVICE)) for each in found.values()}) > 1:
             raise UsageError(f"{name!r} is ambiguous: {_list([*found.values()])}", "add project=…, or give an id")
         chosen |= found
@@ -161,5 +161,5 @@ def require_same_start(before: Sequence[Container], now: Sequence[Container]) ->
     for old, new in zip(before, now, strict=True):
         if not same_start(old, new):
             raise FaultError(
-                f"the fault did not last: {old.name} has ended or restarted", f"see `docker logs {old.name}`"
+                f"the fault did not last: {old.name} has exited or restarted", f"see `docker logs {old.name}`"
             )

@@ -1,6 +1,6 @@
 """Helper containers. Each runs the node agent for one fault, in the network or among the processes of its target.
 
-So the target needs no tools and no rights. The agent heals and ends when its input closes, also after a `kill -9` of
+So the target needs no tools or capabilities. The agent heals and ends when its input closes, even after a `kill -9` of
 this process. The engine then removes the helper.
 """
 
@@ -34,7 +34,7 @@ async def helper(name: str, options: Sequence[str], parts: Sequence[str]) -> Asy
     except AgentGone as error:
         if "is already in use" in error.message:
             hint = "end that one first: a container takes one fault of its links and one of its clock at a time"
-            raise UsageError(f"{name} has such a fault already", hint) from None
+            raise UsageError(f"{name} already has a fault of this kind", hint) from None
         raise ClusterError(error.message.splitlines()[0], "see the engine's log (journalctl -u docker)") from None
     try:
         yield await RemoteNode(name, EVERY_ADDRESS, "/var/lib/kingslayer", agent).setup([], ["guest", *parts])

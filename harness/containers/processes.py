@@ -76,7 +76,10 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
     """Keep containers in a state. `inject` and `heal` are commands of `docker`."""
     for each in targets:
         if each.id[:SHORT_ID] == socket.gethostname():
-            raise UsageError(f"this test runs in {each.name}, so nothing could heal it", "choose the others by name")
+            raise UsageError(
+                f"this test runs in {each.name}, so it would stop itself, and could not heal the fault",
+                "choose the others by name",
+            )
     guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(each.id for each in targets)])
     open_programs.add(guard)
 

@@ -35,7 +35,7 @@ POLL_S: Final = 0.05
 CONSOLE_BYTES: Final = 1 << 20
 ANSWER_S: Final = 300.0
 SILENT_CPU_S: Final = 300.0
-"""A guest hangs if it says nothing while QEMU computes for so long. CPU time does not depend on the host's load."""
+"""A guest hangs if it says nothing while QEMU computes for this long. CPU time does not depend on the host's load."""
 SILENT_S: Final = 1800.0
 _KERNEL_LINE: Final = (
     "console=ttyS0 quiet panic=-1 nokaslr mitigations=off tsc=reliable tsc_early_khz=1000000 no_timer_check "

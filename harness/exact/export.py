@@ -27,7 +27,7 @@ def export(path: Path, output: Path | None) -> Path:
     """Write the export of the exact run in a folder, by default into that folder. Return its path.
 
     Raises:
-        HarnessError: it is no exact run, its images are gone, or the file cannot be written.
+        HarnessError: it is not an exact run, its images are gone, or the file cannot be written.
     """
     stored = replay.read(path)
     replay.require_images(stored)
@@ -59,7 +59,7 @@ def unpack(path: Path, folder: Path) -> replay.Stored:
     """Put the images of an export into the cache, and its run into an empty folder. Return the run.
 
     Raises:
-        HistoryError: the file is no export, or is damaged.
+        HistoryError: the file is not an export, or is damaged.
     """
     with progress(f"unpacking {path}"), images.building("the images of the export") as partial:
         try:
@@ -71,7 +71,7 @@ def unpack(path: Path, folder: Path) -> replay.Stored:
                 raise ValueError(f"it lacks {missing[0]}")
         except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError, ValueError) as error:
             hint = f"get a new copy; `kingslayer export RUN --to {FORMAT}` writes one"
-            raise HistoryError(f"{path} is damaged, or is no export of an exact run: {error}", hint) from None
+            raise HistoryError(f"{path} is damaged, or is not an export of an exact run: {error}", hint) from None
     return replay.read(folder)
 
 

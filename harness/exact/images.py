@@ -27,7 +27,7 @@ SLOT_BYTES: Final = 4 << 30
 """The size of each of the guest's disks. A saved guest needs disks of the same size, so a layer ends in a hole."""
 CHUNK_BYTES: Final = 1 << 20
 KEEP_S: Final = 30 * 24 * 3600
-"""An image that no run has used for so long is removed: every build of the user adds one."""
+"""An image that no run has used for this long is removed: every build of the user adds one."""
 LINK: Final = "source-"
 
 NAME: Final = r"\A[0-9a-f]{64}-[0-9]{1,10}\Z"
@@ -132,7 +132,9 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
         files, root = {**more(), **sources}, partial / "root"
         size = sum(each.stat().st_size for each in files.values() if isinstance(each, Path))
         if size > SLOT_BYTES * 0.9:
-            raise UsageError(f"{what} would have {size >> 20:,} MB", f"a guest takes {SLOT_BYTES >> 20:,} MB at most")
+            raise UsageError(
+                f"{what} would have {size >> 20:,} MB", f"the limit for an exact run is {SLOT_BYTES >> 20:,} MB"
+            )
         _stage(files, root)
         if compiled:
             tools.call([sys.executable, "-S", "-c", _COMPILE, root, compiled], what)

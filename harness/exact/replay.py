@@ -53,12 +53,12 @@ def read(path: Path) -> Stored:
     """Return the exact run in a folder.
 
     Raises:
-        UsageError: it is no exact run.
+        UsageError: it is not an exact run.
         HistoryError: its files are damaged.
     """
     folder = RunFolder(path.resolve())
     if not path.is_dir() or (record := folder.record()) is None:
-        raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
+        raise UsageError(f"{path} is not the folder of a run", "give a folder such as store/latest")
     if not record.config.exact:
         hint = f"repeat its faults with `{record.config.command()}`; only a run with --exact repeats its history"
         raise UsageError(f"{path} is not an exact run", hint)
@@ -83,7 +83,10 @@ def require_images(stored: Stored) -> None:
                 place.parts_of(stored.job, base)
     if missing := _missing(stored):
         hint = "replay an export from the machine that did the run, or do a new run with --exact"
-        raise UsageError(f"the cache lacks images of the run, and these differ here: {'; '.join(missing)}", hint)
+        raise UsageError(
+            f"the run's images are not in the cache, and these cannot be rebuilt identically: {'; '.join(missing)}",
+            hint,
+        )
 
 
 def _missing(stored: Stored) -> list[str]:
@@ -109,7 +112,9 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
     require_images(stored)
     observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
     if (qemu := emulator.identity()) != stored.inputs.qemu:
-        observer.warn(f"QEMU differs, so the replay may, too: the run had {stored.inputs.qemu}, and this is {qemu}")
+        observer.warn(
+            f"the replay may differ, because QEMU does: the run used {stored.inputs.qemu}, and this is {qemu}"
+        )
     sandbox = _Again(msgspec.structs.replace(stored.inputs, qemu=qemu), until_s)
     sandbox.enter()
     run = SandboxedRun(_Judged(stored.record), store, observer, Stop())
@@ -159,10 +164,10 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
 
 def _parted(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
     texts = ["the end" if line is None else cut(line.decode(errors="replace"), 200) for line in (was, now)]
-    what = f"the replay parts from the run at event {index}: it has {texts[1]}, and the run has {texts[0]}"
+    what = f"the replay diverges from the run at event {index}: it has {texts[1]}, and the run has {texts[0]}"
     if not is_same_qemu:
-        return UsageError(what, "QEMU differs from that of the run; do a new run with --exact")
-    return InternalError(what, "this is a bug of kingslayer, not of the system; please report it with an export")
+        return UsageError(what, "the run used another version of QEMU; do a new run with --exact")
+    return InternalError(what, "this is a bug in kingslayer, not in the system; please report it with an export")
 
 
 def _last(lines: list[bytes]) -> Op:

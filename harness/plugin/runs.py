@@ -67,7 +67,7 @@ class RunWorkload:
         Args:
             workload: its name.
             system: with `backend="simulated"`, this system is simulated, and needs no `--cluster`.
-            seeds: do simulated runs with so many seeds, from `seed` on, until one is invalid.
+            seeds: do simulated runs with this many seeds, from `seed` on, until one is invalid.
             given: options of `kingslayer run`, such as `nemesis="partition,kill"`, `time_limit=20` or
                 `options={"keys": 1}`. The options of pytest give the defaults. By default the `seed` follows from
                 `--cluster-seed` and the test's id, and the `interval` is short enough to give each family its turn.
@@ -116,7 +116,7 @@ class RunWorkload:
                 f"system={system!r} is not a valid name", 'write it as a string, such as "my_module:MySystem"'
             )
         if not isinstance(seeds, int) or seeds < 1:
-            raise UsageError(f"seeds={seeds!r} is not possible", "give an integer of 1 or more")
+            raise UsageError(f"seeds={seeds!r} is not valid", "give an integer of 1 or more")
         name, version = split_system(system)
         config = suited(msgspec.structs.replace(config, system=name, version=version, hosts=""))
         return self._run(config, lambda config: self._search(config, seeds), "")

@@ -39,7 +39,7 @@ _COLOURS: Final = {"valid": "green", "invalid": "red"}
 
 
 class Downloads(logging.Handler):
-    """Prints what is fetched or built, which can take a minute the first time, and the rights that a sandbox takes.
+    """Prints what is fetched or built, which can take a minute the first time, and a sandbox's capabilities.
 
     It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
     """

@@ -67,7 +67,7 @@ def judge(
     """Check a history, and decide whether the run can be judged at all.
 
     An anomaly is a fact whatever else went wrong, so the verdict is invalid first of all. Otherwise the verdict is
-    "error" if a fault was not verified, or if too few operations succeeded: such a run is no evidence. A signal ends
+    "error" if a fault was not verified, or if too few operations succeeded: such a run is not evidence. A signal ends
     the check: the checkers that have not finished are then unknown.
 
     Args:
@@ -239,7 +239,7 @@ def stall_remarks(history: History) -> list[str]:
     more = f", and there {'was 1 shorter stall' if others == 1 else f'were {others} shorter stalls'}" if others else ""
     return [
         f"{who} stalled for {length} at {begin}{more}. Was the machine asleep, overloaded or stopped? Whatever was "
-        "late because of that is no anomaly"
+        "delayed by that does not count as an anomaly"
     ]
 
 
@@ -277,7 +277,7 @@ def _without_status(history: History) -> list[str]:
 
 def _changed(history: History) -> list[str]:
     return [
-        f"{op.node} did not return to its condition before the faults: {op.error}"
+        f"{op.node} still has traces of a fault: {op.error}"
         for op in history.non_client_events
         if op.f == CONDITION and op.error is not None
     ]

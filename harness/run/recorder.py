@@ -185,7 +185,7 @@ def _require_json(value: Any) -> None:
     elif isinstance(value, dict):
         for name, item in value.items():
             if not isinstance(name, str):
-                raise TypeError(f"{name!r} is a key of a dict and not a string")
+                raise TypeError(f"{name!r} is used as a dict key, but is not a string")
             _require_json(item)
     elif isinstance(value, float):
         if not isfinite(value):

@@ -18,7 +18,7 @@ from kingslayer.api.errors import NotLeader
 from kingslayer.history.op import Call
 
 TROUBLES_MAX: Final = 3
-"""A client that looks for the leader leaves a node after so many operations in a row without an answer."""
+"""A client that looks for the leader leaves a node after this many operations in a row without an answer."""
 
 
 @dataclass(slots=True)

@@ -13,10 +13,10 @@ from kingslayer.history.op import STALL
 
 LOOK_S: Final = 0.1
 STALL_NS: Final = 500_000_000
-"""If the harness wakes up so much later than it looked last, it has stalled. The nodes' agents have the same limit."""
+"""If the harness wakes up this long after its last check, it has stalled. The nodes' agents have the same limit."""
 
 USUAL_NS: Final = 150_000_000
-"""What one look takes beyond this is added to the next. So many short delays in a row are a stall, too: an answer needs
+"""Delays beyond this add up from check to check. So a series of short delays is a stall, too: an answer needs
 several turns of the event loop, and each of them comes late."""
 
 

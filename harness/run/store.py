@@ -35,9 +35,9 @@ NODES: Final = "nodes"
 DATA: Final = "data"
 
 LOG_BYTES: Final = 8 << 20
-"""A run keeps so much of the end of each log."""
+"""A run keeps this much of the end of each log."""
 DATA_BYTES: Final = 64 << 20
-"""An invalid run keeps so much of each node's files, before compression. A hole at the end of a file does not count."""
+"""An invalid run keeps this much of each node's files, before compression. A hole at a file's end does not count."""
 
 
 T = TypeVar("T")
@@ -155,7 +155,7 @@ class RunFolder:
             history = History.decode(data + self._missing_end(data), path)
         if later := self._later_release():
             message = (
-                f"the run is newer than this kingslayer: {later} wrote it. What {VERSION} does not know is ignored"
+                f"the run was written by kingslayer {later}, a newer release. What {VERSION} does not know is ignored"
             )
             warnings.warn(HistoryWarning(message), stacklevel=2)
         return history
@@ -211,7 +211,7 @@ class RunFolder:
         except HistoryError as error:
             if not later:
                 raise
-            message = f"the run is newer than this kingslayer: {later} wrote it, and this is {VERSION}"
+            message = f"the run was written by kingslayer {later}, which is newer than this release, {VERSION}"
             raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
 
     def _missing_end(self, history: bytes) -> bytes:

@@ -261,7 +261,7 @@ class Drive:
         nemesis: injects and heals faults; None for a run without faults.
         concurrency: number of workers with clients.
         timeout_s: of each operation of a client.
-        nemesis_workers: number of workers that share the nemesis; so many faults can be injected or healed at once.
+        nemesis_workers: number of workers that share the nemesis; this many faults can be injected or healed at once.
 
     Attributes:
         routes: what the clients have learned about the nodes.
@@ -303,7 +303,7 @@ class Drive:
         Args:
             final: the operations.
             usual_s: the limit. A call that is failing by then goes on until it succeeds or is known to be stuck.
-            bound_s: a call that has failed for so long is tried on every node. If all fail, it is stuck.
+            bound_s: a call that has failed for this long is tried on every node. If all fail, it is stuck.
         """
         self.routes.bound_ns = bound_ns = int(bound_s * SECOND_NS)
         usual_ns = int(usual_s * SECOND_NS)
@@ -388,7 +388,9 @@ class Drive:
             return
         self._stuck += seconds is None
         if self._stuck == self._busy:
-            raise ContractError("all clients wait for one another", "correct the generator: a phase of it never ends")
+            raise ContractError(
+                "all clients are waiting for one another", "correct the generator: a phase of it never ends"
+            )
         if self._changed is None:
             self._changed = asyncio.Event()
         with contextlib.suppress(TimeoutError):

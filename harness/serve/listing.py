@@ -22,7 +22,7 @@ NEWER: Final = "newer"
 later release wrote them."""
 
 SILENT_S: Final = 30.0
-"""A run without a verdict counts as running for so long after its last write."""
+"""A run without a verdict counts as running for this long after its last write."""
 
 
 class Listed(NamedTuple):

@@ -33,7 +33,7 @@ def next_events(file: BinaryIO) -> list[tuple[int, Op]]:
     A last line that is still being written is left for the next call.
 
     Raises:
-        HistoryError: a line is no event.
+        HistoryError: a line is not an event.
     """
     start, lines = file.tell(), file.readlines(_CHUNK_BYTES)
     if lines and not lines[-1].endswith(b"\n"):

@@ -22,7 +22,7 @@ from kingslayer.reports.operations import pack
 
 LIVE_S: Final = 0.5
 _CHUNKS_MAX: Final = 40
-"""So many parts of the history are read for one update. The page of a long run fills step by step."""
+"""This many parts of the history are read for one update. The page of a long run fills step by step."""
 _PIECE_BYTES: Final = 1 << 20
 
 

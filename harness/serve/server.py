@@ -38,7 +38,7 @@ def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> Non
         tell: receives the address to open, with the token.
 
     Raises:
-        UsageError: the folder is no store, or the address cannot be used.
+        UsageError: the folder is not a store, or the address cannot be used.
         ClusterError: the cache folder, which holds the index, cannot be used.
     """
     if not store.is_dir():

@@ -21,7 +21,7 @@ _GRACE_S: Final = 1.0  # a checker that watches the limit itself ends first, wit
 
 
 class _Overrun(BaseException):
-    """Raised inside a checker. It is no Exception, so that no handler there takes it for an error."""
+    """Raised inside a checker. It is not an Exception, so that no handler there takes it for an error."""
 
 
 class _Deadline:

@@ -138,7 +138,7 @@ def hook(system: object, method: str) -> Iterator[None]:
         method: that is called inside the block, for the message.
 
     Raises:
-        ContractError: the method raised an exception that is no HarnessError.
+        ContractError: the method raised an exception that is not a HarnessError.
         Exception: the same exception, if the system is one of kingslayer's own: then it is a bug in kingslayer.
     """
     try:

@@ -112,7 +112,10 @@ class Described:
         given = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
         for key in sorted(values.keys() - {*given, *(_OF_CLUSTER if is_cluster else ()), "schedule"}):
             flags = ", ".join(name_of(OPTIONS[each]) for each in _ARGUMENTS)
-            raise UsageError(f"{name_of(OPTIONS[key])} cannot be used with the workers of {file}", f"they take {flags}")
+            raise UsageError(
+                f"{name_of(OPTIONS[key])} cannot be used with the workers of {file}",
+                f"such a file supports only {flags}",
+            )
         self._arguments |= {argument: values[key] for key, argument in given.items() if key in values}
         self._server = server and self._read_server(server)
         of_address = _OF_ADDRESS if server else ()
@@ -147,7 +150,9 @@ class Described:
                 interrupt.run(complete(self._build, cwd=self._folder))
             except OSError as error:
                 what = error if isinstance(error, ChildProcessError) else f"cannot be started: {error.strerror}"
-                raise UsageError(f"{self._file}: [workers] build {what}", f"try it in {self._folder}") from None
+                raise UsageError(
+                    f"{self._file}: [workers] build {what}", f"run the command by hand in {self._folder}"
+                ) from None
         self._require_program("program", self._program)
         self._require_program("submit", self._submit)
         subject, store = self._subject(store)

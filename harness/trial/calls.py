@@ -30,7 +30,7 @@ from kingslayer.harness.signals.watchdog import Blocked
 CALL_S: Final = 5.0
 CLOSE_S: Final = 0.5
 EXCHANGE_LINES: Final = 4
-"""So many of the last requests and answers of a call are shown."""
+"""This many of the last requests and answers of a call are shown."""
 
 
 class Mistake(msgspec.Struct, frozen=True):
@@ -187,8 +187,11 @@ def _outcome(error: OpError) -> tuple[str, str]:
     if isinstance(error, Definite):
         return "was refused", "Check the request, and which answers are listed under no and fail"
     if isinstance(error, ClientError):
-        return "got an answer that cannot be read", "Correct the place of the result, or list the answer under no"
-    return "has an unknown outcome", "If this answer is usual, list it under ok, no or fail; else correct the request"
+        return "got an answer that cannot be read", "Correct the location in `result`, or list the answer under no"
+    return (
+        "has an unknown outcome",
+        "If this answer is expected, list it under ok, no or fail. Otherwise correct the request",
+    )
 
 
 @asynccontextmanager

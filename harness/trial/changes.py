@@ -136,7 +136,7 @@ async def _is_member(membership: Any, text: str) -> bool:
 
 
 async def _leave(membership: Any, text: str) -> None:
-    with suppress(Definite):  # it is no member
+    with suppress(Definite):  # it is not a member
         await membership.leave(text)
 
 

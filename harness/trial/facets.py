@@ -17,7 +17,7 @@ from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10
 LOOK_S: Final = 0.25
-"""So often, and so far apart, a queue or a log is asked for what may come late."""
+"""How many times, and at which interval, a queue or a log is polled for a value that may arrive late."""
 SPARE: Final = "127.1.0.1"
 """Name and address of a member that joins and leaves. Its server never starts."""
 

@@ -13,7 +13,7 @@ STAYING: Final = ("open", "watch")
 
 
 class Following:
-    """A facet whose calls go on to another node after NotLeader. Such a call had no effect, so the next is no resend.
+    """A facet whose calls go on to another node after NotLeader. The call had no effect, so this is not a resend.
 
     Args:
         make: makes a client of the node with this name, not opened yet.

@@ -43,7 +43,7 @@ LIMIT_S: Final = TTL_S
 REQUESTS_MAX: Final = 8
 """A call that sends more is not examined."""
 KEYS_MAX: Final = 100
-"""So many keys are tried to find one that the node leads."""
+"""Up to this many keys are tried to find one that the node leads."""
 
 Connect = Callable[[str], Facet]
 """Makes a facet, not opened yet, of the node at this IP address."""

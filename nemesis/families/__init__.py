@@ -30,7 +30,7 @@ def family(name: str) -> Family:
     base, _, role = name.rpartition("-")
     if base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER) and role in tuple(Role):
         return on_role(FAMILIES[base], Role(role))
-    raise UsageError(f"there is no nemesis {name!r}", f"choose from {', '.join(FAMILIES)}")
+    raise UsageError(f"unknown fault {name!r}", f"choose from {', '.join(FAMILIES)}")
 
 
 def wording_of(kind: str) -> Wording:

@@ -41,7 +41,7 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
     def __post_init__(self) -> None:
         check_target(self.target, self.nodes, self.otherwise)
         if self.cut == bool(self.effects()):
-            raise ValueError(f"either cut is true, or one of {', '.join(EFFECT_FIELDS)} is given")
+            raise ValueError(f"either set cut to true, or give one of {', '.join(EFFECT_FIELDS)}")
         super().__post_init__()
 
     def named(self) -> set[str]:
@@ -148,7 +148,7 @@ class Access:
 
 FAMILY = Family(
     name="access",
-    summary="cuts or shapes links of clients: cut, or as packets; one, minority, majority, all, leader",
+    summary="cuts the links between clients and nodes, or delays and drops their packets",
     params=AccessParams,
     choose=choose,
     build=Access,

@@ -32,7 +32,7 @@ class AdminParams(TargetParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if len(self.nodes) != 1:
-            raise ValueError("one node is asked: target is one or leader, and nodes has one name")
+            raise ValueError("this fault acts on one node: target must be one or leader, and nodes must have one name")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
@@ -79,7 +79,7 @@ class Admin:
 
 FAMILY = Family(
     name="admin",
-    summary=f"does what operators do: {', '.join(ACTIONS)}",
+    summary=f"performs administrative operations: {', '.join(ACTIONS)}",
     params=AdminParams,
     choose=choose,
     build=Admin,
@@ -89,6 +89,6 @@ FAMILY = Family(
     nodes_min=2,
     needs=HasAdministration,
     tables="[actions]",
-    why_not_in_all="after a compaction, the data of etcd's nodes cannot be compared; ask for it by name",
+    why_not_in_all="after a compaction, etcd's own checksums cannot be compared; ask for it by name",
     wording=Wording(partial(sentences.listing, but=["actions"])),
 )

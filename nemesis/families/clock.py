@@ -71,11 +71,11 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
         }[self.shape]
         given = {name for name in ("offset_ms", "period_s", "rate", "walk_ms") if getattr(self, name)}
         if given != set(needs):
-            raise ValueError(f"shape {self.shape} takes {' and '.join(needs)}, not 0, and nothing else")
+            raise ValueError(f"shape {self.shape} needs a non-zero {' and '.join(needs)}, and nothing else")
         if self.period_s and not 0.01 <= self.period_s <= DAY_S:
-            raise ValueError("period_s is at least 0.01, and at most a day")
+            raise ValueError("period_s must be between 0.01 and one day")
         if self.rate and not -0.9 <= self.rate <= 10:
-            raise ValueError("rate is -0.9 to 10 seconds a second")
+            raise ValueError("rate must be between -0.9 and 10 seconds per second")
         if not self.clocks:
             raise ValueError("clocks is empty, so nothing would be skewed")
 
@@ -273,7 +273,7 @@ def _offset(offset_ms: Any) -> str:
 
 FAMILY = Family(
     name="clock",
-    summary="skews the time that servers see: offset, strobe, drift, walk; targets as pause",
+    summary="skews the time that servers see: offset, strobe, drift, walk",
     params=ClockParams,
     choose=choose,
     build=Skew,

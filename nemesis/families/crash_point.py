@@ -92,7 +92,7 @@ class CrashPoint(AtPoint):
 
 FAMILY = Family(
     name="crash-point",
-    summary="failpoints in system calls on data files: kill, power, tear, fail, delay; targets as pause",
+    summary="failpoints in system calls on data files: kill, power, tear, fail, delay",
     params=CrashPointParams,
     choose=choose,
     build=CrashPoint,

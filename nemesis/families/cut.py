@@ -35,5 +35,5 @@ def choose(random: Random, nodes: Sequence[str]) -> CutParams:
 
 
 FAMILY = connection_family(
-    "cut", "closes each connection of clients after some bytes of its requests or answers", CutParams, choose
+    "cut", "closes each client connection after some bytes of its requests or answers", CutParams, choose
 )

@@ -55,7 +55,9 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if not 0 <= self.share <= 1 or (self.how in NEED_COPIES) != (0 < self.age_s <= AGE_S_MAX):
-            raise ValueError(f"share is 0 to 1; old and stale have age_s, up to {AGE_S_MAX:g}, and no other has")
+            raise ValueError(
+                f"share must be 0 to 1; only old and stale take age_s, which they need, up to {AGE_S_MAX:g}"
+            )
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
@@ -121,7 +123,7 @@ class Damage:
 
 FAMILY = Family(
     name="damage",
-    summary="damages a dead server's files, and replaces the node later: flip, truncate, old; one, leader",
+    summary="damages a dead server's files, and replaces the node later: flip, truncate, old",
     params=DamageParams,
     choose=choose,
     build=Damage,

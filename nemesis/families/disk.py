@@ -55,7 +55,7 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
         super().__post_init__()
         least, most = HOLD_MS if self.trouble == "slow" else (0, 0)
         if not least <= self.hold_ms <= most:
-            raise ValueError("a slow disk has hold_ms, 20 to 2000, and no other has")
+            raise ValueError("a slow disk needs hold_ms between 20 and 2000, and no other trouble allows hold_ms")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
@@ -105,7 +105,7 @@ class Disk:
         return await self._write(objection, f"the disk is not {params.trouble}")
 
     async def heal(self) -> dict[str, Any]:
-        """Mend the disks, check that they can be written, and start the servers.
+        """Repair the disks, check that they can be written, and start the servers.
 
         A server may give up on a full or read-only disk without dying, as NATS does. So these servers are killed first,
         as an operator would do.
@@ -148,7 +148,7 @@ class Disk:
 
 FAMILY = Family(
     name="disk",
-    summary="makes disks full, read-only or slow; one, minority, majority, all, leader",
+    summary="makes disks full, read-only or slow",
     params=DiskParams,
     choose=choose,
     build=Disk,

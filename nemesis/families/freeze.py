@@ -56,7 +56,7 @@ class Freeze:
         count = {"one": 1, "half": (len(there) + 1) // 2, "all": len(there)}[self._params.target]
         self._hit = tuple(there[(self._params.first + number) % len(there)] for number in range(count))
         if dead := [host.name for host in self._hit if host.state() != "running"]:
-            raise FaultError(f"client processes that do not run: {', '.join(dead)}", HINT)
+            raise FaultError(f"these client processes are not running: {', '.join(dead)}", HINT)
         for host in self._hit:
             host.signal(SIGSTOP)
         return {"clients": [host.name for host in self._hit]}
@@ -82,7 +82,7 @@ class Freeze:
 
 FAMILY = Family(
     name="freeze",
-    summary="stops client processes with SIGSTOP and lets them go on: one, half, all",
+    summary="stops client processes with SIGSTOP, and resumes them later",
     params=FreezeParams,
     choose=choose,
     build=Freeze,

@@ -30,7 +30,7 @@ Action = Literal["kill", "delay"]
 
 
 class FunctionPointParams(PointParams, frozen=True, kw_only=True):
-    """Parameters of a point in a function. Without a site or a pattern, it is one that the server's makers wrote.
+    """Parameters of a point in a function. Without a site or a pattern, it is one of the server's own functions.
 
     Attributes:
         action: what happens after the hold.
@@ -78,7 +78,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any]) -> None:
 
 FAMILY = Family(
     name="function-point",
-    summary="failpoints at the entry of Go functions: kill, delay; targets as pause",
+    summary="failpoints at the entry of Go functions: kill, delay",
     params=FunctionPointParams,
     choose=choose,
     build=build,

@@ -46,7 +46,7 @@ class Kill:
 
 FAMILY = Family(
     name="kill",
-    summary="kills servers with SIGKILL and restarts them: one, minority, majority, all, leader, all-but-leader",
+    summary="kills servers with SIGKILL and restarts them",
     params=KillParams,
     choose=choose,
     build=Kill,

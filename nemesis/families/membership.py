@@ -36,7 +36,7 @@ class MembershipParams(TargetParams, frozen=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.target not in ("one", "leader") or len(self.nodes) != 1:
-            raise ValueError("one node leaves at a time: target is one or leader, and nodes has one name")
+            raise ValueError("only one node can leave: target must be one or leader, and nodes must have one name")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
@@ -46,7 +46,7 @@ def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
 
 
 class Membership:
-    """A node that is no member of the cluster until the heal."""
+    """A node that is not a member of the cluster until the heal."""
 
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster
@@ -96,7 +96,7 @@ class Membership:
         def _objection(name: str, said: frozenset[str] | BaseException) -> str:
             if isinstance(said, BaseException):
                 return f"{name} does not report its members: {said or type(said).__name__}"
-            known = said & nodes.keys()  # clients may add members that are no nodes
+            known = said & nodes.keys()  # clients may add members that are not nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
         await until(look, f"the members are not {', '.join(names)}", LOGS, looks_max=self._looks_max)
@@ -105,7 +105,7 @@ class Membership:
 
 FAMILY = Family(
     name="membership",
-    summary="takes a node out of the cluster and adds it again with an empty disk: one, leader",
+    summary="takes a node out of the cluster and adds it again with an empty disk",
     params=MembershipParams,
     choose=choose,
     build=Membership,

@@ -29,7 +29,7 @@ class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True
         count = len(self.order)
         known = self.shape == "all" or self.shape in possible_shapes(count)
         if len(set(self.order)) < count or not known or count < 2:
-            raise ValueError(f"order must name each node once, and enough of them for {self.shape}")
+            raise ValueError(f"order must not repeat a node, and must name enough nodes for the shape {self.shape}")
         if not self.effects():
             raise ValueError(f"nothing would happen: give one of {', '.join(EFFECT_FIELDS)}")
         super().__post_init__()
@@ -104,7 +104,7 @@ class Packets:
 
 FAMILY = Family(
     name="packets",
-    summary="shapes links between nodes: delay, loss, duplicate, reorder, corrupt, rate; shapes as partition",
+    summary="shapes links between nodes: delay, loss, duplicate, reorder, corrupt, rate",
     params=PacketsParams,
     choose=choose,
     build=Packets,

@@ -39,7 +39,7 @@ class PartitionParams(Params, frozen=True):
 
     def __post_init__(self) -> None:
         if len(set(self.order)) < len(self.order) or self.shape not in possible_shapes(len(self.order)):
-            raise ValueError(f"order must name each node once, and enough of them for {self.shape}")
+            raise ValueError(f"order must not repeat a node, and must name enough nodes for the shape {self.shape}")
 
     def named(self) -> set[str]:
         return set(self.order)

@@ -47,7 +47,7 @@ class Pause:
 
 FAMILY = Family(
     name="pause",
-    summary="stops servers with SIGSTOP and lets them go on: one, minority, majority, all, leader, all-but-leader",
+    summary="stops servers with SIGSTOP, and resumes them later",
     params=PauseParams,
     choose=choose,
     build=Pause,

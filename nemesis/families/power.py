@@ -61,18 +61,18 @@ class Power:
         return {"states": found, "data": msgspec.to_builtins(self._cuts)}
 
     async def heal(self) -> dict[str, Any]:
-        """Mend the disks, and start the servers."""
+        """Repair the disks, and start the servers."""
         await self.mend()
         return await restart_dead(self._cluster, self._hit)
 
     async def mend(self) -> None:
-        """Mend the disks, in case that a cut failed half-way."""
+        """Repair the disks, in case a power cut failed half-way."""
         await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "heal of the disk")
 
 
 FAMILY = Family(
     name="power",
-    summary="cuts power: what servers did not flush is lost; one, minority, majority, all, leader",
+    summary="cuts the power, so that all data that servers have not flushed is lost",
     params=PowerParams,
     choose=choose,
     build=Power,

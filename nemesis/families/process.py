@@ -80,15 +80,16 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
         super().__post_init__()
         needs = NEEDS[self.action]
         if {name for name in ("signal", "period_s", "share") if getattr(self, name)} != set(needs):
-            raise ValueError(f"action {self.action} takes {' and '.join(needs) or 'nothing'}, not 0, and nothing else")
+            what = f"a non-zero {' and '.join(needs)}, and nothing else" if needs else "no parameter"
+            raise ValueError(f"action {self.action} takes {what}")
         if self.signal and (self.signal in OWN_SIGNALS or self.signal not in Signals.__members__):
             raise ValueError(
                 f"{self.signal} is not a signal, or is one of {', '.join(OWN_SIGNALS)}, which other faults send"
             )
         if self.period_s and not 0.02 <= self.period_s <= 1.5:
-            raise ValueError("period_s is 0.02 to 1.5")
+            raise ValueError("period_s must be between 0.02 and 1.5")
         if self.share and not 0 < self.share <= 0.95:
-            raise ValueError("share is more than 0 and at most 0.95")
+            raise ValueError("share must be more than 0 and at most 0.95")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
@@ -174,7 +175,7 @@ class Process:
         evidence = await self._log_sizes([name for name in self._hit if before[name] == "dead"])
         evidence |= await restart_dead(self._cluster, self._hit)
         if failed:
-            raise FaultError(f"the restarts ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
+            raise FaultError(f"the crash loop ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
         became = {"became": before} if self._params.action == "memory" else {}
         return evidence | became | ({"rounds": rounds} if rounds else {})
 
@@ -243,7 +244,7 @@ class Process:
 
 FAMILY = Family(
     name="process",
-    summary="hits servers: stop, signal, burst, slow, restarts, memory; targets as pause",
+    summary="signals servers, slows them down, or limits their memory: stop, signal, burst, slow, restarts, memory",
     params=ProcessParams,
     choose=choose,
     build=Process,

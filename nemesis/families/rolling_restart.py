@@ -46,9 +46,9 @@ class RollingRestartParams(Params, frozen=True):
 
     def __post_init__(self) -> None:
         if len(set(self.order)) != len(self.order) or len(self.order) < NODES_MIN:
-            raise ValueError(f"order names at least {NODES_MIN} nodes, each once")
+            raise ValueError(f"order must name at least {NODES_MIN} nodes, each once")
         if not 0 <= self.gap_s <= GAP_S_MAX:
-            raise ValueError(f"gap_s is 0 to {GAP_S_MAX:g}")
+            raise ValueError(f"gap_s must be between 0 and {GAP_S_MAX:g}")
 
     def named(self) -> set[str]:
         return set(self.order)
@@ -135,7 +135,7 @@ def _describe(fault: FaultWindow) -> str:
 
 FAMILY = Family(
     name="rolling-restart",
-    summary="restarts servers in turn, so that a follower that has just caught up leads staler ones",
+    summary="restarts servers in turn, so that a follower that has just caught up must become the leader",
     params=RollingRestartParams,
     choose=choose,
     build=RollingRestart,

@@ -1,7 +1,7 @@
 """Upgrade: one server is ended, and the heal starts the next version on the same data.
 
 Each fault changes one node, so the cluster works with two versions between the faults. A node goes back to the old
-version only where the makers support that. Otherwise, when all nodes are upgraded, further faults only restart them.
+version only where upstream supports that. Otherwise, when all nodes are upgraded, further faults only restart them.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Upgrade:
 
 FAMILY = Family(
     name="upgrade",
-    summary="ends one server after the other, and starts the next version on its data",
+    summary="stops one server after the other, and starts the next version on its data",
     params=UpgradeParams,
     choose=choose,
     build=Upgrade,

@@ -25,7 +25,7 @@ from kingslayer.options.limits import RUN_S_MAX
 
 NODES_MIN: Final = 3
 LEAD_S: Final = 1.0
-"""The clients work for so long before the first episode."""
+"""The clients work for this long before the first episode."""
 USUAL_FAILOVER_S: Final = 2.0
 """Stands in where the failover is neither measured nor stated."""
 

@@ -53,7 +53,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
     if found := first_conflict(steps):
         before, after = steps[found[0]], steps[found[1]]
         message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
-        hint = f"both hold {found[2]}, so they cannot be active at once: change start_s or stop_s"
+        hint = f"both change {found[2]}, so they cannot be active at once: change start_s or stop_s"
         raise UsageError(f"{message} is healed", hint)
     return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)))
 
@@ -66,24 +66,25 @@ def check(step: Step, nodes: Sequence[str]) -> None:
     """
     if not 0 <= step.start_s < step.stop_s:
         message = f"it lasts from {step.start_s:g} to {step.stop_s:g} s"
-        raise UsageError(message, "it must begin at 0 s or later, and end after its begin")
+        raise UsageError(message, "it must begin at 0 s or later, and end after it begins")
     if step.stop_s > RUN_S_MAX:
         raise UsageError(f"it ends at {step.stop_s:g} s, and the limit is {RUN_S_MAX:,} s", "times are in seconds")
     if step.when:
         _check_when(step.when, step)
     elif any(isinstance(item, list | tuple) and MOMENT in item for item in step.params.values()):
         raise UsageError(
-            f'"{MOMENT}" stands for a node, but the fault waits for no moment', "add `when`, or name a node"
+            f'"{MOMENT}" means the node of an event, but the fault waits for no event', "add `when`, or name a node"
         )
     family(step.kind).check(placed(step.params, nodes[0]), nodes)
 
 
 def _check_when(when: When, step: Step) -> None:
     if when.moment not in MOMENTS:
-        raise UsageError(f"there is no moment {when.moment!r}", f"choose one of {', '.join(MOMENTS)}")
+        raise UsageError(f"unknown event {when.moment!r}", f"choose one of {', '.join(MOMENTS)}")
     if bool(when.pattern) != (when.moment == LOG_LINE):
         raise UsageError(
-            f"{when.moment!r} with the pattern {when.pattern!r}", f"only {LOG_LINE!r} has a pattern, and needs one"
+            f"{when.moment!r} with the pattern {when.pattern!r}",
+            f"{LOG_LINE!r} needs a pattern, and no other event allows one",
         )
     try:
         re.compile(when.pattern)
@@ -92,7 +93,7 @@ def _check_when(when: When, step: Step) -> None:
             f"pattern {when.pattern!r} is not a valid regular expression: {error}", "see Python's module re"
         ) from error
     if when.delay_ms < 0 or when.lasts_s <= 0:
-        raise UsageError("the fault would end before it begins", "delay_ms is at least 0, and lasts_s is more than 0")
+        raise UsageError("the fault would end before it begins", "delay_ms must be at least 0, and lasts_s more than 0")
     if latest_s(step) <= step.start_s:
         message = f"from {step.start_s:g} to {step.stop_s:g} s there is no time to wait for {when.moment!r}"
         raise UsageError(message, "stop_s must be later than start_s + delay_ms + lasts_s")

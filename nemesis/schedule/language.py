@@ -139,7 +139,7 @@ def fixed_steps(
         fixed.append(step)
     if found := first_conflict(fixed):
         other, number = sorted(at + 1 for at in found[:2])
-        message = f"it conflicts with [[fault]] {other}: both hold {found[2]} at the same time"
+        message = f"it conflicts with [[fault]] {other}: both change {found[2]} at the same time"
         raise UsageError(f"{path}: [[fault]] {number}: {message}", "change their times or nodes")
     return fixed
 
@@ -207,9 +207,12 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
         when = When(moment=table.when, pattern=table.pattern, delay_ms=table.delay_ms, lasts_s=table.lasts)
     else:
         if table.at is None:
-            raise UsageError("it has neither `at` nor `when`", "give a time or a moment at which the fault begins")
+            raise UsageError("it has neither `at` nor `when`", "give the time or the event at which the fault begins")
         if table.pattern or table.delay_ms or table.start is not None or table.until is not None:
-            raise UsageError("pattern, delay_ms, from and until need a moment", "add `when`, or remove them")
+            raise UsageError(
+                "pattern, delay_ms, from and until apply only to a fault that waits for an event",
+                "add `when`, or remove them",
+            )
         start_s, stop_s, when = table.at, round(table.at + table.lasts, 9), None
     if stop_s > time_limit_s:
         message = f"it may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"

@@ -78,7 +78,7 @@ def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
 
 
 def check_count(count: float) -> None:
-    """Check that a run may have so many faults.
+    """Check that a run may have this many faults.
 
     Raises:
         UsageError: it may not.

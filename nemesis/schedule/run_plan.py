@@ -154,7 +154,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
     for name in (each for each in config.nemesis if each not in FAMILIES):
         for close in get_close_matches(name, SCENARIOS, 1, 0.8):
-            raise UsageError(f"there is no nemesis {name!r}", f"did you mean the scenario {close}?")
+            raise UsageError(f"unknown fault {name!r}", f"did you mean the scenario {close}?")
     return _dealt(config, expand(config.nemesis, missing), nodes, style, random)
 
 
@@ -224,7 +224,7 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
     named = (name for name in config.nemesis if name in FAMILIES)
     for name in dict.fromkeys((*named, *families_of(schedule))):
         if reason := family(name).why_impossible(backend, system):
-            message = f"no {name} with {system.name} on the backend {backend.name}: {reason}"
+            message = f"the fault {name} is not available for {system.name} on the backend {backend.name}: {reason}"
             raise ImpossibleFault(message, f"remove {name} from --nemesis, or use another system or --backend", name)
     if config.client_processes and CLIENT_PROCESSES in backend.lacks:
         message = f"no client processes with the backend {backend.name}: {backend.lacks[CLIENT_PROCESSES]}"

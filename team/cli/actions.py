@@ -37,16 +37,16 @@ T = TypeVar("T")
 
 WATCH_S: Final = 1.0
 FAILURES_MAX: Final = 3
-"""After so many failures in a row, of several tasks, an agent stops: probably its command is wrong."""
+"""After this many failures in a row, of several tasks, an agent stops: probably its command is wrong."""
 FAILURE_PAUSE_S: Final = 2.0
 """After a failure, an agent pauses, so that another one can try the task."""
 RESPAWN_PAUSE_S: Final = 3.0
 """After a leader's command failed for the first time, so that another candidate can lead. Each time it is doubled."""
 RESPAWN_PAUSE_MAX_S: Final = 60.0
 RESPAWNS_MAX: Final = 20
-"""After so many failures in a row, which take a quarter of an hour, a leader's command is not started again."""
+"""After this many failures in a row, which take a quarter of an hour, a leader's command is not started again."""
 SETTLED_S: Final = 600.0
-"""A command that ran so long before it failed begins a new row."""
+"""A command that ran this long before it failed begins a new row."""
 PAUSING_LEASE_MIN_S: Final = 1.0
 """Under a shorter lease, a command that pauses whenever the lease may have ended would hardly ever run."""
 DECIDED_S: Final = 10.0
@@ -289,7 +289,7 @@ async def note(team: Team, text: str) -> None:
     """Leave notes for the next leader. Only the command of a leader can do that.
 
     Raises:
-        UsageError: this is no command of a leader.
+        UsageError: this is not a command of a leader.
         LeaseLostError: another agent leads now.
     """
     name, epoch = os.environ.get(LEADS), os.environ.get(EPOCH)
@@ -312,7 +312,7 @@ async def hold(team: Team, patterns: Sequence[str], lease_s: float, command: Seq
             command, variables, stop_s=lease.stop_s, until_s=lambda: lease.until_s, is_talking=True
         )
         if not lease.has_time():
-            raise LeaseLostError(f"{team.me} may not hold {patterns[0]!r} any more, and has ended the command")
+            raise LeaseLostError(f"{team.me} may have lost its hold on {patterns[0]!r}, and has stopped the command")
         return ended.code
 
 

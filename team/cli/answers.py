@@ -182,7 +182,7 @@ async def end(team: Team, name: str, how: Callable[[ClaimedTask], Awaitable[bool
     """
     task = await team.resume(name)
     if not await how(task):
-        raise NotFreeError(f"this does not count for {name}: {task.lost_to}")
+        raise NotFreeError(f"this was not accepted for {name}: {task.lost_to}")
     await _print_state(team, name)
 
 
@@ -231,7 +231,7 @@ async def export(team: Team, file: Path, *, replaces: bool = False, all_projects
     try:
         if file != STANDARD_INPUT and file.is_file() and file.stat().st_size:
             if not replaces:
-                raise UsageError(f"{file} exists already", "name another file, or add --force to replace it")
+                raise UsageError(f"{file} already exists", "name another file, or add --force to replace it")
             if loss := backups.loss(_content(file), parts):
                 hint = "choose the project with --project, or all with --all. If this one is right, remove the file"
                 raise UsageError(f"{file} is not replaced by {what}: {loss}", hint)
@@ -254,7 +254,7 @@ async def restore(team: Team, file: Path, only: str = "") -> None:
 
 
 def _content(file: Path) -> bytes:
-    """Return what a file has, as `import` reads it; nothing if it is no text."""
+    """Return what a file has, as `import` reads it; nothing if it is not text."""
     try:
         return read_utf8(file, BACKUP_BYTES_MAX, UsageError)
     except UsageError:

@@ -36,7 +36,7 @@ def lead(
 ) -> int:
     """Run COMMAND on one machine at a time: the one that leads the election NAME.
 
-    Type the same on several machines. One runs COMMAND, and the others wait to take over. COMMAND is ended before
+    Run this on several machines. One runs COMMAND, and the others wait to take over. COMMAND is ended before
     another machine can lead. The variable KINGSLAYER_EPOCH has a number that grows with each leader.
 
     It ends when COMMAND ends by itself, with the same exit code. If another machine was elected while this one stood
@@ -53,7 +53,7 @@ def lead(
 @is_agent
 @click.option("--needs", multiple=True, metavar="NAME", help="What the leader should be able to do. See `lead --can`.")
 @click.option("--to", default="", metavar="AGENT", help="Hand the lead over to this candidate.")
-@click.option("--reason", default="somebody asked for an election", help="Why. The status shows it.")
+@click.option("--reason", default="somebody asked for an election", help="The reason, which the status shows.")
 @click.argument("election", metavar="NAME")
 def elect(election: str, needs: tuple[str, ...], to: str, reason: str) -> None:
     """Let the best candidate lead the election NAME.
@@ -94,7 +94,7 @@ def events(election: str, as_json: bool) -> None:
 @finds_team
 @click.argument("text")
 def note(text: str) -> None:
-    """Leave TEXT for the next leader, in the command of `lead`.
+    """Leave TEXT for the next leader. Call this from the command that `lead` runs.
 
     The next leader's command finds it in the variable KINGSLAYER_NOTES. If another agent leads already, this fails.
     """

@@ -34,7 +34,7 @@ _FOR: Final = click.option(
     show_default=True,
     metavar="SECONDS",
     type=NumberRange(0, min_open=True),
-    help="Others can have the task after this long.",
+    help="How long the claim lasts.",
 )
 
 
@@ -43,16 +43,30 @@ _FOR: Final = click.option(
 @click.argument("text", required=False)
 @click.option("--file", type=_FILE, help="Read the text from this file; - is standard input.")
 @click.option("--each", is_flag=True, help="The text is a Markdown list. Add a task for each item that is not ticked.")
-@click.option("--id", default="", metavar="ID", help="An id of your own. Adding the same task again adds nothing.")
+@click.option("--id", default="", metavar="ID", help="Your own id. Adding the same task again has no effect.")
 @click.option("--after", multiple=True, metavar="ID", help="Wait until this task is completed.")
 @click.option("--needs", multiple=True, metavar="NAME", help="What an agent must be able to do. See `work --can`.")
-@click.option("--subtree", default="", metavar="PATH", help="For the leader of the nearest election at or above PATH.")
-@click.option("--priority", default=0, show_default=True, help="Tasks with a greater one are done first.")
+@click.option(
+    "--subtree",
+    default="",
+    metavar="PATH",
+    help="Give the task to the leader of the election PATH, or of its nearest parent.",
+)
+@click.option("--priority", default=0, show_default=True, help="Tasks with a higher priority are done first.")
 @click.option("--type", default="", metavar="NAME", help="The kind of work, for the agent's command.")
-@click.option("--deadline", "deadline_s", **_SECONDS, help="No try begins later than this long from now.")
-@click.option("--timeout", "timeout_s", **_SECONDS, help="A try that takes longer is ended, and has failed.")
-@click.option("--tries", default=3, show_default=True, help="After this many tries, the task stays failed.")
-@click.option("--pause", "pause_s", default=1.0, show_default=True, **_SECONDS, help="After a failure; then doubled.")
+@click.option("--deadline", "deadline_s", **_SECONDS, help="No attempt starts more than this many seconds from now.")
+@click.option(
+    "--timeout", "timeout_s", **_SECONDS, help="An attempt that takes longer is stopped, and counts as failed."
+)
+@click.option("--tries", default=3, show_default=True, help="After this many attempts, the task stays failed.")
+@click.option(
+    "--pause",
+    "pause_s",
+    default=1.0,
+    show_default=True,
+    **_SECONDS,
+    help="Delay before the first retry. It doubles each time.",
+)
 @click.option("--prefer", "preferred", multiple=True, metavar="AGENT", help="This agent should get the task.")
 @click.option("--exclude", "excluded", multiple=True, metavar="AGENT", help="This agent must not get the task.")
 @click.option("--affinity", default="", metavar="NAME", help="Tasks with the same NAME should go to the same agent.")
@@ -128,7 +142,7 @@ def work(can: tuple[str, ...], once: bool, wait: bool, steal_min: float, command
 @AS_JSON
 @click.argument("task", default="")
 def claim(task: str, can: tuple[str, ...], for_s: float, victim: str, as_json: bool) -> int:
-    """Claim the next task, or TASK, and print its id and its text. This is for an agent that runs already.
+    """Claim the next task, or TASK, and print its id and its text. Use this from a running agent.
 
     End the task with `done`, `fail`, `postpone` or `offer`, under the same name. Agents that share a worktree each need
     a name of their own. The exit code is 1 if there is no task.
@@ -161,17 +175,17 @@ def done(task: str, result: str | None, file: Path | None, force: bool) -> None:
 @_TASK
 @click.argument("reason", default="")
 def fail(task: str, reason: str) -> None:
-    """Say that a task that you have claimed failed. That uses up a try."""
+    """Report that a task that you have claimed has failed. That uses up an attempt."""
     _end(task, lambda claimed: claimed.fail(reason))
 
 
 @click.command(cls=TakesText)
 @is_agent
-@click.option("--pause", "pause_s", **_SECONDS, help="How long nobody gets it. By default twice as long as last time.")
+@click.option("--pause", "pause_s", **_SECONDS, help="How long the task waits. By default twice as long as last time.")
 @_TASK
 @click.argument("reason", default="")
 def postpone(task: str, pause_s: float | None, reason: str) -> None:
-    """Give a task that you have claimed back for later, without using up a try."""
+    """Give a task that you have claimed back for later, without using up an attempt."""
     _end(task, lambda claimed: claimed.postpone(pause_s, reason))
 
 
@@ -224,7 +238,9 @@ def show(task: str, only_result: bool, as_json: bool) -> None:
 
 @click.command()
 @finds_team
-@click.option("--timeout", "timeout_s", metavar="SECONDS", type=NumberRange(1), help="Then give up with exit code 3.")
+@click.option(
+    "--timeout", "timeout_s", metavar="SECONDS", type=NumberRange(1), help="Give up after this time, with exit code 3."
+)
 def wait(timeout_s: float | None) -> int:
     """Wait until the plan is finished or stuck.
 
@@ -258,10 +274,16 @@ def retry(task: str) -> None:
 
 @click.command()
 @finds_team
-@click.option("--older-than", default=0.0, metavar="DAYS", type=NumberRange(0), help="Only those that are so old.")
+@click.option(
+    "--older-than",
+    default=0.0,
+    metavar="DAYS",
+    type=NumberRange(0),
+    help="Only tasks that ended at least this long ago.",
+)
 @click.option("--failed", is_flag=True, help="Also remove failed tasks.")
 def prune(older_than: float, failed: bool) -> None:
-    """Remove completed and cancelled tasks, with their results. Those that unfinished tasks name stay."""
+    """Remove completed and cancelled tasks, with their results. Dependencies of unfinished tasks stay."""
     removed = with_team(lambda team: team.prune(older_than * 86_400, failed=failed))
     say(f"Removed {len(removed):,} {'task' if len(removed) == 1 else 'tasks'}")
 

@@ -26,7 +26,7 @@ def _ip(_: click.Context, __: click.Parameter, text: str) -> str:
     except ValueError:
         raise click.BadParameter(f"{text!r} is not an IPv4 address, such as 10.0.0.5") from None
     if address.is_unspecified:
-        raise click.BadParameter("name the address under which the other machines reach this one")
+        raise click.BadParameter("give the address at which the other machines can reach this one")
     return text
 
 
@@ -44,8 +44,8 @@ class _Group(click.Group):
 
 @click.group(cls=_Group, invoke_without_command=True, commands=[*cli_tasks.COMMANDS, *cli_leaders.COMMANDS])
 @is_agent
-@click.option("--watch", is_flag=True, help="Show the status again and again.")
-@click.option("--brief", is_flag=True, help="With --json: of the tasks, print only the counts and the claimed ones.")
+@click.option("--watch", is_flag=True, help="Keep refreshing the status.")
+@click.option("--brief", is_flag=True, help="With --json: print only the task counts and the claimed tasks.")
 @AS_JSON
 @click.pass_context
 def team(context: click.Context, watch: bool, brief: bool, as_json: bool) -> None:
@@ -56,7 +56,7 @@ def team(context: click.Context, watch: bool, brief: bool, as_json: bool) -> Non
     require_posix("kingslayer team")
     if context.invoked_subcommand is not None:
         if watch:
-            raise click.UsageError("--watch shows the status, so it goes with no other command")
+            raise click.UsageError("--watch shows the status, so it cannot be combined with a command")
         if as_json:
             raise click.UsageError(f"write --json after the command: team {context.invoked_subcommand} --json")
     else:
@@ -76,14 +76,18 @@ def team(context: click.Context, watch: bool, brief: bool, as_json: bool) -> Non
     callback=_ip,
     help="Where it listens. By default, only this machine can reach it; with --join, the others can.",
 )
-@click.option("--port", type=click.IntRange(1, 65534), help="It uses the next one, too. By default 7400, or as before.")
+@click.option(
+    "--port",
+    type=click.IntRange(1, 65534),
+    help="Port to listen on. The next port is used, too. By default 7400, or as before.",
+)
 @click.option("--data", type=click.Path(file_okay=False, path_type=Path), help="The folder for its data.")
 @click.option(
     "--join",
     is_flag=False,
     flag_value="",
     metavar="[ADDRESS]",
-    help="Become a further node of the service in $KINGSLAYER_TEAM, or at this address.",
+    help="Become another node of the service in $KINGSLAYER_TEAM, or at this address.",
 )
 @click.option("--alone", is_flag=True, help="The other nodes are lost for good: go on with this node's data alone.")
 def serve(ip: str, port: int | None, data: Path | None, join: str | None, alone: bool) -> None:
@@ -171,7 +175,7 @@ def import_(file: Path) -> None:
 @team.command()
 @finds_team
 def restored() -> None:
-    """Say that the service went back to a snapshot, so that no epoch comes twice. Run it before agents start."""
+    """After you restore the service from a snapshot, run this before agents start, so that no epoch is reused."""
     with_team(lambda team: team.skip_epochs())
     say("Further epochs are greater than all earlier ones")
 
@@ -180,7 +184,7 @@ def restored() -> None:
 @is_agent
 @CAN
 def mcp(can: tuple[str, ...]) -> None:
-    """Be an MCP server on standard input and output, through which a running agent takes part."""
+    """Run an MCP server on standard input and output, through which a running agent can work with the team."""
     try:
         from kingslayer.team.cli import mcp_server
     except ImportError as error:

@@ -65,7 +65,7 @@ class Tools:
         self._tasks: dict[str, ClaimedTask] = {}
         self._holds: list[_Hold] = []
         self._lost: list[str] = []  # the patterns of the holds that were lost since the last release_files
-        self._told = 0  # so many of them were named in an answer
+        self._told = 0  # this many of them were named in an answer
 
     async def add_task(
         self, text: str, id: str = "", after: Sequence[str] = (), needs: Sequence[str] = (),  # noqa: A002
@@ -164,7 +164,7 @@ class Tools:
         return await self._ended(task, task.fail(reason))
 
     async def postpone_task(self, id: str, seconds: float = 60, reason: str = "") -> dict[str, Any]:  # noqa: A002
-        """Give a claimed task back for later, without using up a try."""
+        """Give a claimed task back for later, without using up an attempt."""
         task = self._claimed(id)
         return await self._ended(task, task.postpone(seconds, reason))
 
@@ -239,7 +239,7 @@ class Tools:
         counts = await ending
         self._tasks.pop(task.id, None)
         if not counts:
-            raise UsageError(f"this does not count for {task.id}: {task.lost_to}")
+            raise UsageError(f"this was not accepted for {task.id}: {task.lost_to}")
         return await self._state(task.id)
 
     async def _taken_away(self, name: str, change: Awaitable[None]) -> dict[str, Any]:
@@ -263,7 +263,7 @@ async def _release(hold: _Hold) -> None:
 def _require_at_least(least: int, **numbers: int) -> None:
     for name, number in numbers.items():
         if number < least:
-            raise UsageError(f"the {name} {number} is impossible", f"choose {least} or more")
+            raise UsageError(f"the {name} {number} is not valid", f"choose {least} or more")
 
 
 def _room(used: object) -> int:

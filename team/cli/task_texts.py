@@ -57,7 +57,7 @@ def read(text: str | None, file: Path | None, *, each: bool) -> list[str]:
     whole = text if text is not None and text != "-" else given(text, file).rstrip("\n")
     texts = items(whole) if each else [whole]
     if not texts:
-        raise UsageError("the text has no item of a Markdown list that is not ticked", 'begin each task with "- "')
+        raise UsageError("the text has no unticked Markdown list item", 'begin each task with "- "')
     for one in texts:
         require(one)
     return texts
@@ -66,7 +66,7 @@ def read(text: str | None, file: Path | None, *, each: bool) -> list[str]:
 def items(markdown: str) -> list[str]:
     """Return the outermost list items of a text that are not ticked, each with what is indented below it.
 
-    An item is no task if it is quoted, is indented as code, or lacks the space after its bullet. A warning says so.
+    An item is not a task if it is quoted, is indented as code, or lacks the space after its bullet. A warning says so.
     """
     found: list[tuple[bool, str, list[str]]] = []
     depth: int | None = None  # of the open item's marker
@@ -112,7 +112,7 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
             while rest is not None and "-->" not in rest:
                 _, rest = next(lines, (0, None))
             if rest is None:
-                raise UsageError(f"the comment in line {number} does not end", "close it with -->")
+                raise UsageError(f"the comment in line {number} is never closed", "close it with -->")
             line = start[0] + rest.partition("-->")[2].lstrip()
         item = None if fence else _ITEM.fullmatch(line)
         mark = _FENCE.match(item[3] if item else line)
@@ -123,4 +123,4 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
         elif mark and mark[1].startswith(fence) and line.strip() == mark[1]:
             fence = ""
     if fence:
-        raise UsageError(f"the code block in line {fence_number} does not end", f"close it with {fence}")
+        raise UsageError(f"the code block in line {fence_number} is never closed", f"close it with {fence}")

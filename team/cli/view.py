@@ -19,7 +19,7 @@ DAY_S: Final = 86_400
 TEXT_CHARS: Final = 60
 WIDE_CHARS: Final = 90
 EVENTS: Final = 5
-"""So many events of each election are shown."""
+"""This many events of each election are shown."""
 
 
 def status_lines(status: Status) -> Iterator[str]:

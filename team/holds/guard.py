@@ -27,7 +27,7 @@ def install(on: str = "", project: str = "") -> Path:
     """Write the hook of the repository in the present folder, and return its path. It asks this service and project.
 
     Raises:
-        UsageError: this is no repository; it has another hook; or not all its worktrees, and only these, would
+        UsageError: this is not a repository; it has another hook; or not all its worktrees, and only these, would
             run the hook.
     """
     places.bind(on, project, is_guarded=True)

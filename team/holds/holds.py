@@ -2,7 +2,7 @@
 
 All holds are in one record, because patterns of paths can overlap. Each names a key that lives as long as the lease of
 its holder. A holder that has stopped says goodbye: it removes its hold. Others remove a hold one lease after they found
-its key gone, because its holder may believe in the key for so long; see Belief.
+its key gone, because its holder may believe in the key for this long; see Belief.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ class FileHolds:
         `around` are the keys of the holds whose command this process is.
         """
         if not 0 < len(patterns) <= NAMES_MAX or not wait_s >= 0:
-            raise UsageError(f"a hold has 1 to {NAMES_MAX} patterns, and waits for 0 s or more")
+            raise UsageError(f"a hold needs 1 to {NAMES_MAX} patterns, and a wait of 0 s or more")
         for pattern in patterns:
             choices_of(pattern)
 

@@ -67,7 +67,7 @@ def choices_of(pattern: str) -> frozenset[Parts]:
         else:
             choices = found[1].split(",")
         waiting += [text[: found.start()] + choice + text[found.end() :] for choice in choices]
-    raise UsageError(f"{pattern!r} has too many choices", "hold the folder, or use *")
+    raise UsageError(f"{pattern!r} expands to too many alternatives", "hold the folder, or use *")
 
 
 def cover_of(patterns: Iterable[str]) -> str:

@@ -120,7 +120,7 @@ class Elections:
 
         def wishing(now: LeaderState | None) -> LeaderState:
             if now is None:
-                raise UsageError(f"nobody ever led {name!r}", "`kingslayer team` lists all elections")
+                raise UsageError(f"there has never been a leader of {name!r}", "`kingslayer team` lists all elections")
             return change(now)
 
         await self._records.update(_record(name), LeaderState, wishing)

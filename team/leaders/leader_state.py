@@ -60,7 +60,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
         epoch: of the last leader. Each leader has a greater one than all before it.
         agent: who leads; None if nobody does.
         since_s: the time of day on its machine when it was elected, in seconds since 1970.
-        lease_s: if it is silent for so long, another agent can lead.
+        lease_s: if it is silent for this long, another agent can lead.
         key: exists as long as its lease; "" after the leader has said goodbye.
         needs: what the leader should be able to do.
         wish: why somebody asked for another leader; "" if nobody did.

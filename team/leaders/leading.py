@@ -24,7 +24,7 @@ from kingslayer.team.tasks.cleaning import clean_up
 PATIENCE_S: Final = 2.0
 """How long the best candidate may take to lead. After that, any candidate can."""
 ATTEND_S: Final = 3.0
-"""A leader looks at least so often whether somebody asks for another one."""
+"""A leader checks at least this often whether somebody has asked for another leader."""
 
 
 class SteppedDownError(HarnessError):
@@ -106,7 +106,9 @@ async def require_candidate(roster: Roster, name: str, agent: str) -> None:
 async def write_notes(elections: Elections, name: str, epoch: int, text: str) -> None:
     """Store the notes of the leader of an epoch; see Leading.note."""
     if len(text) > NOTES_CHARS_MAX:
-        raise UsageError(f"notes have at most {NOTES_CHARS_MAX:,} characters", "put the text into a file, and name it")
+        raise UsageError(
+            f"notes are limited to {NOTES_CHARS_MAX:,} characters", "put the text into a file, and refer to that file"
+        )
     await elections.change(name, epoch, lambda now: msgspec.structs.replace(now, notes=text))
 
 

@@ -14,7 +14,7 @@ from kingslayer.platforms.processes import boot_id
 DRIFT: Final = 0.01
 """How much faster than the holder's clock the clock of a successor may run."""
 MARGIN_S: Final = 0.1
-"""The holder stops so much earlier, because stopping takes time."""
+"""The holder stops this much earlier, because stopping takes time."""
 
 
 class Belief:

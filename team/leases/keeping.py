@@ -16,7 +16,7 @@ RENEWALS: Final = 5
 """How often a lease is renewed in its time to live. Stopping may take as long as the time between two renewals."""
 TICK_S: Final = 0.1
 ANSWER_MIN_S: Final = 0.5
-"""A request about a lease may take so long, however short the lease is."""
+"""A request about a lease may take this long, however short the lease is."""
 
 
 class LeaseLostError(HarnessError):
@@ -31,7 +31,7 @@ class LeasedKey:
     Args:
         leases: calls of the facet "leases".
         name: of the key.
-        lease_s: if the agent is silent for so long, the service removes the key.
+        lease_s: if the agent is silent for this long, the service removes the key.
         now_s: the clock; see belief.now_s.
 
     Attributes:
@@ -141,7 +141,7 @@ class LeasedKey:
         Returns:
             Whether the others were told.
         """
-        self.stop(LeaseLostError("this agent has said goodbye"))
+        self.stop(LeaseLostError("this agent has already disconnected"))
         try:
             async with asyncio.timeout(ANSWER_S):
                 await write()

@@ -24,7 +24,7 @@ from kingslayer.team.threads.background import Job
 
 LEAVE_S: Final = 1.0
 LOAD_STEP: Final = 0.5
-"""An agent tells its load again when it has changed by so much. etcd keeps every write, so a heartbeat is none."""
+"""An agent tells its load again when it has changed by this much. etcd keeps every write, so a heartbeat is none."""
 _AGENTS: Final = "agents"
 """The record with the names of all agents that have not left. Some may have died."""
 
@@ -39,7 +39,7 @@ class Agent(msgspec.Struct, frozen=True, omit_defaults=True):
         can: its capabilities.
         stands: the elections in which it is a candidate.
         load: how busy its machine is: 1.0 means that all of its cores are.
-        lease_s: if it is silent for so long, it is gone.
+        lease_s: if it is silent for this long, it is gone.
         host: its machine; see belief.host.
         worktree: the root of the git worktree in which it runs.
         wants: the patterns of files that it waits to hold.
@@ -93,7 +93,7 @@ class Roster:
         Args:
             can: its capabilities.
             stands: the elections in which it is a candidate.
-            lease_s: if it is silent for so long, in seconds, it is gone. Of several calls, the shortest time counts.
+            lease_s: if it is silent for this long, in seconds, it is gone. Of several calls, the shortest time counts.
         """
         before = self._me
         can, stands = (tuple(sorted({*old, *new})) for old, new in ((before.can, can), (before.stands, stands)))

@@ -53,7 +53,10 @@ def parse(address: str) -> Address:
         raise UsageError(f"{without_secret(address)!r} is not the address of a team's service", f"write {FORMS}")
     files = {name: path for name, _, path in (part.partition("=") for part in (found[4] or "").split("&") if part)}
     if files and (found[1] != "etcds" or files.keys() - _FILES or ("cert" in files) != ("key" in files)):
-        raise UsageError(f"the options of {without_secret(address)!r} are wrong", f"cert goes with key. Write {FORMS}")
+        raise UsageError(
+            f"the options of {without_secret(address)!r} are wrong",
+            f"cert and key must be given together. Write {FORMS}",
+        )
     paths = {name: Path(unquote(path)).expanduser().absolute() for name, path in files.items()}
     return Address(found[1], found[2] or "", tuple(found[3].split(",")), paths)
 

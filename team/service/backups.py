@@ -103,7 +103,7 @@ class Backups(NamedTuple):
         (begun,), (tasks,) = await self.cards.store.get(_IMPORT), await self.cards.store.scan(below("task/", 1))
         if tasks and not (begun and begun.value == checksum):
             hint = "import into an empty one; --project names another one"
-            raise UsageError(f"the project {self.project} has tasks already", hint)
+            raise UsageError(f"the project {self.project} already has tasks", hint)
 
     async def fill(self, part: Part, checksum: str) -> None:
         """Add what a part of a backup has, unless it is there."""
@@ -165,7 +165,7 @@ def parts_of(data: bytes, name: str) -> list[Part]:
     """Return the projects in a backup.
 
     Raises:
-        UsageError: the file is no whole backup.
+        UsageError: the file is not a whole backup.
     """
     lines = _lines(data, name)
     starts = [index for index, line in enumerate(lines) if line.newest is not None]
@@ -175,7 +175,9 @@ def parts_of(data: bytes, name: str) -> list[Part]:
     for start, end in pairwise([*starts, len(lines)]):
         head, body = lines[start], lines[start:end]
         if body[-1].lines != len(body):
-            raise UsageError(f"{name} is not complete: its last line does not count {len(body)} lines", _HINT)
+            raise UsageError(
+                f"{name} is incomplete: the count in its last line does not match its {len(body)} lines", _HINT
+            )
         if head.projects:
             require_id("name of a project", head.project)
         tasks = _tasks(body, name)
@@ -239,4 +241,4 @@ def _tasks(lines: Sequence[_Line], name: str) -> list[tuple[Card, _Line]]:
     try:
         return [by_id[task] for task in TopologicalSorter(graph).static_order() if task in by_id]
     except CycleError as error:
-        raise UsageError(f"the tasks {', '.join(error.args[1][1:])} of {name} wait in a circle", _HINT) from None
+        raise UsageError(f"the tasks {', '.join(error.args[1][1:])} of {name} have a dependency cycle", _HINT) from None

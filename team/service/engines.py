@@ -46,13 +46,13 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
 
     Args:
         ip: where it listens.
-        port: for clients. It uses the next one, too.
+        port: for clients. The next port is used, too.
         folder: for its data.
         member: the address of a service that it joins; "" to begin a new one.
         is_alone: it removes all other members, without asking them.
 
     Raises:
-        UsageError: this is no address of a coordinator.
+        UsageError: this is not an address of a coordinator.
     """
     node = "kingslayer.coordinator.node"
     flags: dict[str, object] = {"client-port": port, "data": folder, "cluster": "team"}
@@ -108,7 +108,7 @@ def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
             tried = f"{files['cert']} and {files['key']} are not a PEM certificate and its key"
             context.load_cert_chain(files["cert"], files["key"], password="")
     except ssl.SSLError as error:
-        raise UsageError(tried, "a key must not have a password") from error
+        raise UsageError(tried, "the TLS key must not be protected by a password") from error
     except OSError as error:
         raise UsageError(f"cannot read {error.filename}: {error.strerror}", "is its path right?") from error
     return found

@@ -94,7 +94,7 @@ def find(on: str = "", project: str = "") -> Place:
         on = next(filter(None, map(text_in, files)), "")
     if not on:
         hint = f"start one with `kingslayer team serve`, or name one with --on or the variable {VARIABLE}"
-        raise UsageError("no team is known on this machine", hint)
+        raise UsageError("no team service is configured on this machine", hint)
     return Place(address_of(on), project)
 
 
@@ -197,7 +197,7 @@ def bind(on: str, project: str, *, is_guarded: bool = False) -> Binding:
     """Store the team of the present repository. What neither an argument nor the environment names stays as it is.
 
     Raises:
-        UsageError: this is no repository, or the names are wrong.
+        UsageError: this is not a repository, or the names are wrong.
     """
     repository = git_folder()
     if repository is None:
@@ -224,7 +224,7 @@ def project_of_repository() -> str:
     """
     if git("rev-parse", "--is-shallow-repository") == "true":
         hint = "name it: `kingslayer team init PROJECT`. `kingslayer team projects` lists those that have data"
-        raise UsageError("a shallow clone cannot work out the name of its project", hint)
+        raise UsageError("the project's name cannot be derived in a shallow clone", hint)
     repository = git_folder() or Path.cwd()
     place = git("remote", "get-url", "origin") or str(repository)
     name = re.split("[/:]", re.sub(r"/?\.git/?$|/$", "", place))[-1]

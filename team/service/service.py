@@ -43,7 +43,7 @@ LOOK_S: Final = 2.0
 """How often the service's nodes are listed anew."""
 START_S: Final = 0.1
 SETTLED_S: Final = 3.0
-"""After a start, a node needs so long to hear of the others."""
+"""After a start, a node needs this long to hear of the others."""
 
 
 def own_ip(folder: Path, join: str) -> str:
@@ -107,7 +107,7 @@ async def serve(
         raise UsageError(what, "name another folder with --data") from error
     if not (folder / DATA).exists():
         (folder / MEMBER).unlink(missing_ok=True)  # it did not join
-    raise ClusterError(f"the node ended: {_last_line(folder / LOG)}", f"its log is {folder / LOG}")
+    raise ClusterError(f"the node exited: {_last_line(folder / LOG)}", f"its log is {folder / LOG}")
 
 
 def address_for_others() -> str:
@@ -154,7 +154,7 @@ async def _open(team: Team, folder: Path) -> None:
     if text_in(folder / STAMP) != _identity(folder):
         await team.skip_epochs()
         _stamp(folder)
-        MESSAGES.warning("These data may lack the last changes. So further epochs begin at a much greater number")
+        MESSAGES.warning("This data may lack the last changes, so new epochs will start at a much greater number")
 
 
 def _publish(folder: Path, address: Address, health: Health, *, is_first: bool) -> None:
@@ -199,7 +199,7 @@ def _require_unused(folder: Path) -> None:
             lock(opened, shared=True, wait=False)
         except BlockingIOError:
             hint = "`kingslayer team` shows it. A second service needs --data and --port of its own"
-            raise UsageError(f"a service runs already with the data in {folder}", hint) from None
+            raise UsageError(f"a service is already running with the data in {folder}", hint) from None
         finally:
             os.close(opened)
 

@@ -11,7 +11,7 @@ from kingslayer.team.storage.calls import Calls, ConflictError
 
 PAGE: Final = 300
 SPANS_MAX: Final = 100
-"""So many ranges fit into one request."""
+"""This many ranges fit into one request."""
 _TEAMS: Final = "team/"
 _KEYSPACE: Final = "keyspace/"
 """Where the facet "keyspace" has its keys, as the facet "leases" sees them."""

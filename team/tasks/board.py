@@ -102,11 +102,11 @@ class Board:
         card = replace(card, created_s=self._cards.time_s())
         card.check()
         if card.id != NUMBERED and re.fullmatch("T-[0-9]+", card.id):
-            raise UsageError(f"ids such as {card.id} are given by the team", "choose another id, or none")
+            raise UsageError(f"ids such as {card.id} are reserved for generated ids", "choose another id, or none")
         await self._fence(Transaction(self._store))  # before a number is used up
         if card.id != NUMBERED and await self._is_added(card, payload):
             return card.id
-        for name in card.after:  # each exists before the new task does, so tasks cannot wait in a circle
+        for name in card.after:  # each exists before the new task does, so tasks cannot have a dependency cycle
             await self._known(name)
         number = await self._records.update(COUNT, int, lambda count: (count or 0) + 1)
         name = f"T-{number}" if card.id == NUMBERED else card.id
@@ -200,7 +200,7 @@ class Board:
             await self._change(name, lambda card, now_s: card.retried(self._me, now_s))
 
     async def prune(self, older_than_s: float, states: Collection[str]) -> list[str]:
-        """Remove the tasks that ended so long ago in one of these states, and return their ids; see Team.prune."""
+        """Remove the tasks that ended this long ago in one of these states, and return their ids; see Team.prune."""
         await self.follow_old()
         tasks, now_s = [task async for task in self._cards.all()], self._cards.time_s()
         gone = await self._gone([task.card for task in tasks])

@@ -22,7 +22,7 @@ PAUSE_S: Final = 1.0
 PAUSE_MAX_S: Final = 300.0
 """Pauses are doubled up to this."""
 POSTPONEMENTS_MAX: Final = 100
-"""Further ones count as failures. With the usual pauses, so many take about eight hours."""
+"""Further ones count as failures. With the usual pauses, this many take about eight hours."""
 OFFER_S: Final = 60.0
 """How long an offer keeps a task for its receiver."""
 PRIORITY_MAX: Final = 1_000_000
@@ -145,11 +145,11 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         for what, time_s in ("a deadline", self.deadline_s), ("a timeout", self.timeout_s), ("a pause", self.pause_s):
             require_time(what, time_s)
         if abs(self.priority) > PRIORITY_MAX:
-            raise UsageError(f"a priority of {self.priority} is impossible", f"choose one up to {PRIORITY_MAX:,}")
+            raise UsageError(f"a priority of {self.priority} is not valid", f"choose one up to {PRIORITY_MAX:,}")
         if not 1 <= self.tries <= TRIES_MAX:
-            raise UsageError(f"{self.tries} tries are impossible", f"choose 1 to {TRIES_MAX:,}")
+            raise UsageError(f"{self.tries} tries are out of range", f"choose 1 to {TRIES_MAX:,}")
         if self.id in self.after:
-            raise UsageError(f"{self.id} cannot wait for itself", "a circle of tasks would never begin")
+            raise UsageError(f"{self.id} cannot wait for itself", "tasks in a dependency cycle would never start")
 
     def differences(self, other: Card) -> list[str]:
         """Return the options of `add` in which another card differs. A deadline counts from the time of adding."""
@@ -258,7 +258,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it has ended.
         """
         if self.state not in OPEN:
-            raise UsageError(f"{self.id} is {self.state} already", "`kingslayer team tasks` lists all")
+            raise UsageError(f"{self.id} is already {self.state}", "`kingslayer team tasks` lists all")
         return self._taken_away().after_event("cancelled", Event("cancelled", by, now_s))
 
     def completed_by_hand(self, by: str, now_s: float) -> Card:
@@ -268,7 +268,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it is completed already.
         """
         if self.state == "completed":
-            raise UsageError(f"{self.id} is completed already", f"`kingslayer team show {self.id}` shows its result")
+            raise UsageError(f"{self.id} is already completed", f"`kingslayer team show {self.id}` shows its result")
         return self._taken_away().after_event("completed", Event("completed", by, now_s, "by hand"))
 
     def edited(self, event: Event, priority: int | None, after: Sequence[str], drop_after: Sequence[str]) -> Card:

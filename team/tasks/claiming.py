@@ -19,7 +19,7 @@ from kingslayer.team.tasks.cards import Card, Claim, has_lapsed
 from kingslayer.team.tasks.claims import ClaimedTask, ClaimKeys, check_s
 
 WINDOW: Final = 32
-"""So many tickets are read at once. Affinity chooses only among those that were read."""
+"""This many tickets are read at once. Affinity chooses only among those that were read."""
 
 Abilities = Callable[[Collection[str]], Awaitable[Collection[str]]]
 """Takes what some tasks need, and returns what this agent can do."""
@@ -63,7 +63,7 @@ class Claimer:
 
         Args:
             abilities: of this agent.
-            for_s: the claim ends after so long, and no process renews it.
+            for_s: the claim ends after this long, and no process renews it.
 
         Raises:
             UnreachableError: there was no answer for some time.
@@ -110,7 +110,7 @@ class Claimer:
     async def steal(
         self, abilities: Abilities, agent: str, after_s: float, for_s: float | None = None
     ) -> ClaimedTask | None:
-        """Take over a task that an agent has had for so long; see Team.steal."""
+        """Take over a task that an agent has had for this long; see Team.steal."""
         (entries,) = await self._store.scan(below("held/", AGENTS_MAX))
         claims = [(held.claim, held.id) for held in self._cards.readable(entries, Held) if held.claim]
         for claim, name in sorted(claims, key=lambda pair: pair[0].since_s):
@@ -257,4 +257,6 @@ class Claimer:
         else:
             why = f"it waits for {card.waits_for}" if card.state == "waiting" else f"it is {card.state}"
         if why := why or Ticket.of(card).refusal(self._me, can):
-            raise NotFreeError(f"{self._me} cannot have {card.id}: {why}", f"`kingslayer team show {card.id}` shows it")
+            raise NotFreeError(
+                f"{self._me} cannot claim {card.id}: {why}", f"`kingslayer team show {card.id}` shows it"
+            )

@@ -79,7 +79,7 @@ class ClaimedTask:
     Attributes:
         id, payload, type: of the task.
         after: the ids of the tasks that it has waited for. Team.task returns their results.
-        lease_s: if this agent is silent for so long, others can have the task.
+        lease_s: if this agent is silent for this long, others can have the task.
         epoch: grows with each claim of the task.
         result: set this to any JSON; it is stored when the task is completed.
         is_open: whether the task waits for a result of this agent.
@@ -183,7 +183,7 @@ class ClaimedTask:
             LOG.warning("%s: it could not be given back; others get it in %g s", self.id, self._card.lease_s)
 
     async def extend(self, for_s: float) -> bool:
-        """Let a claim that no process renews last so long from now. Return False if the task is lost."""
+        """Let a claim that no process renews last this long from now. Return False if the task is lost."""
         require_lease(for_s)
 
         def extended(card: Card) -> Card:

@@ -31,7 +31,7 @@ COUNT: Final = "tasks"
 """The record with the number of the newest task."""
 CHECKED: Final = "checked"
 ADDING_S: Final = 600.0
-"""A number that has no task after so long belongs to an `add` that was interrupted."""
+"""A number that has no task after this long belongs to an `add` that was interrupted."""
 AT_ONCE: Final = 8
 MANY: Final = 500
 

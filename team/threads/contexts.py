@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class _LeftError(BaseException):
-    """Stands for an error of the caller that is no Exception. KeyboardInterrupt itself would end the event loop."""
+    """Stands for an error of the caller that is not an Exception. KeyboardInterrupt itself would end the event loop."""
 
 
 class OpenContext(Generic[T]):

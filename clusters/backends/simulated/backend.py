@@ -141,7 +141,7 @@ class SimulatedNode(MemoryNode):
         return _ADDRESS.sub("", text.replace(self.folder, self.name))
 
     def ended(self, code: int, exception: str = "") -> None:
-        """See process.Machine. An end because of a refused call is no crash of the system."""
+        """See process.Machine. An end because of a refused call is not a crash of the system."""
         if not self._misuse.done():
             now_s, output = self._loop.now_s, self._files[self._log][self._log_start :][-OUTPUT_BYTES:]
             lived_ns, text = round((now_s - self._born_s) * 1e9), output.decode(errors="replace")

@@ -26,7 +26,7 @@ class File:
     Attributes:
         identity: its device and inode.
         appends, is_synchronous: it has O_APPEND, or O_DSYNC.
-        is_regular: it is no folder, pipe or device.
+        is_regular: it is not a folder, pipe or device.
     """
 
     def __init__(self, descriptor: int, flags: int = 0) -> None:

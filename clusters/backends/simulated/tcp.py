@@ -118,7 +118,7 @@ class End(asyncio.Transport):
         return self._protocol  # type: ignore[no-any-return]
 
     def limit_silence(self, seconds: float) -> None:
-        """Give up from now on if data are not confirmed for so long, as TCP_USER_TIMEOUT does. 0 is no limit."""
+        """Give up from now on if data are not confirmed for this long, as TCP_USER_TIMEOUT does. 0 is no limit."""
         self._silence_s, self._out.is_timed = seconds, seconds > 0
 
     # What the pipes call

@@ -54,7 +54,7 @@ class Connection:
         self._host = host
         if host.key and not Path(host.key).expanduser().is_file():
             missing = f"{host.name}: there is no key {Path(host.key).expanduser()}"
-            raise ClusterError(missing, "correct `key` in the file of the hosts")
+            raise ClusterError(missing, "correct `key` in the hosts file")
         socket = Path(f"/tmp/kingslayer-ssh-{secrets.token_hex(8)}")  # noqa: S108 (its path must be short)
         self._shared = ["ssh", "-F", os.devnull, "-S", str(socket), "-o", "ProxyCommand=false", "-T", "host"]
         with tempfile.TemporaryFile() as errors, tempfile.NamedTemporaryFile("w") as config:
@@ -184,4 +184,4 @@ def explained(host: Host, said: str) -> ClusterError:
     if "timed out" in said:
         return ClusterError(f"{name} does not answer", "check address, port and firewall")
     reason = "; ".join(said.strip().splitlines()[-2:]).removeprefix("ssh: ")
-    return ClusterError(f"{name}: no SSH connection: {reason}", f"see that `{ssh}` works")
+    return ClusterError(f"{name}: no SSH connection: {reason}", f"check that `{ssh}` works")

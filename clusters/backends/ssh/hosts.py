@@ -61,10 +61,10 @@ def read_hosts(text: str) -> list[Host]:
     is_file = text.lower().endswith(_SUFFIXES) or "/" in text or os.path.isfile(text)
     hosts = _read_file(Path(text)) if is_file else _listed(text)
     if not hosts:
-        raise UsageError(f"--hosts {text}: no host in it", HINT)
+        raise UsageError(f"--hosts {text} names no host", HINT)
     for at, host in enumerate(hosts):
         if host in hosts[:at]:
-            raise UsageError(f"--hosts {text}: {host.name} comes twice", "each node needs a host of its own")
+            raise UsageError(f"--hosts {text}: {host.name} is listed twice", "each node needs a host of its own")
     return hosts
 
 

@@ -81,7 +81,7 @@ class Machine:
         self.base = f"{self.can.home}/.kingslayer" if self.can.rights == "user" else "/var/lib/kingslayer"
 
     def script(self, text: str, *arguments: str) -> list[str]:
-        """Return the command that runs a shell script with the most rights that this user has."""
+        """Return the command that runs a shell script with the most privileges that this user has."""
         sudo = ["sudo", "-n"] if self.can.rights == "sudo" else []
         return [*sudo, "sh", "-c", PATH + text, "sh", self.base, *arguments]
 
@@ -95,7 +95,7 @@ class Machine:
             return {}
         if self.can.machine != os.uname().machine:
             message = f"{self.name} is a machine of the type {self.can.machine}, and this one is {os.uname().machine}"
-            raise ClusterError(message, "start kingslayer on a machine of the same type, for which it fetches servers")
+            raise ClusterError(message, "run kingslayer on a machine with the same CPU architecture as the hosts")
         key = digest(paths)
         folder = f"{self.base}/systems/{key}"
         if self.connection.run(shlex.join(self.script('test -d "$1/systems/$2"', key)))[0]:
@@ -114,7 +114,7 @@ class Machine:
         except AgentGone as error:
             if BUSY not in error.message:
                 raise
-            raise ClusterError(f"{self.name}: {BUSY}", "wait for its end, or name other hosts") from None
+            raise ClusterError(f"{self.name}: {BUSY}", "wait until it has finished, or use other hosts") from None
 
 
 def look_at(hosts: Sequence[Host]) -> tuple[list[Machine], list[ClusterError]]:

@@ -93,7 +93,7 @@ class Connection(HttpConnection):
         Args:
             path: in the HTTP API.
             body: what to send.
-            also: statuses besides 200 that are no errors.
+            also: statuses besides 200 that are not errors.
 
         Raises:
             Definite: the request certainly had no effect.

@@ -134,7 +134,7 @@ class Consul(UpgradeSystem):
                     revision=int(stats.raft.applied_index),
                     atomic=True,
                 )
-        raise OSError(f"{node.name}: its term changed at each of {STATUS_TRIES_MAX} tries")
+        raise OSError(f"{node.name}: its term changed during each of {STATUS_TRIES_MAX} attempts to read it")
 
     async def running_version(self, node: Node) -> str:
         """See HasUpgrades."""

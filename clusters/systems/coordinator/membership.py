@@ -61,6 +61,6 @@ class CoordinatorMembership(NodeClient):
         return int(member.id)
 
     def _name(self, member: Mapping[str, Any]) -> str:
-        """Return the name of the node with a member's address; the IP address if it is no node."""
+        """Return the name of the node with a member's address; the IP address if it is not a node."""
         ip = str(member["address"]).rpartition(":")[0]
         return self._names.get(ip, ip)

@@ -67,7 +67,7 @@ async def _move_leader(
     end_s = loop.time() + MOVE_S
     while (now := await _leader(status, nodes)) in (None, leader):
         if loop.time() >= end_s:
-            raise OSError(f"no other node leads {MOVE_S:g} s after {leader.name} agreed")
+            raise OSError(f"no other node leads {MOVE_S:g} s after {leader.name} accepted the transfer")
         await asyncio.sleep(POLL_S)
     assert now is not None
     return {"from": leader.name, "to": now.name}

@@ -54,7 +54,9 @@ class Clients:
         self.spoken: ServerSystem | None = None
         client = description.client
         if client.speaks is not None and (client.program is not None or description.requests):
-            raise UsageError(f"{description.where('client')} has speaks and another client", "keep one of them")
+            raise UsageError(
+                f"{description.where('client')} has both `speaks` and a client of your own", "keep one of them"
+            )
         if client.speaks is not None:
             self._speak(client.speaks)
         if client.program is not None:

@@ -77,7 +77,7 @@ class ComposeFile:
         self.path = description.folder / (description.server.compose or "")
         self.where = f"{description.where('server', 'compose')}: {description.server.compose}"
         if not self.path.is_file():
-            raise UsageError(f"{self.where} does not exist", f"relative paths begin in {description.folder}")
+            raise UsageError(f"{self.where} does not exist", f"paths are relative to {description.folder}")
         named = description.server.services
         content = self._resolved(["--profile", "*"] if named else [])
         found: dict[str, Service] = content.get("services") or {}
@@ -128,7 +128,9 @@ class ComposeFile:
         writers: dict[str, str] = {}
         for name, service in self.services.items():
             if (service.get("deploy") or {}).get("replicas", service.get("scale", 1)) != 1:
-                raise UsageError(f"{self.where}: {name} has replicas", "write one service for each node")
+                raise UsageError(
+                    f"{self.where}: {name} has replicas, which are not supported", "write one service for each node"
+                )
             if mode := service.get("network_mode"):
                 raise UsageError(f"{self.where}: {name} has the unsupported network_mode {mode}", "remove that setting")
             for key in ("secrets", "configs", "volumes_from"):
@@ -137,7 +139,9 @@ class ComposeFile:
             for source in (each.source for each in _volumes(service) if each.source and not each.is_shown):
                 if writers.setdefault(source, name) != name:
                     what = f"{self.where}: {writers[source]} and {name} both write to the volume {source}"
-                    raise UsageError(what, "give each its own; mark a folder of settings as read-only with :ro")
+                    raise UsageError(
+                        what, "give each service its own volume, or mark a shared one as read-only with :ro"
+                    )
 
 
 class ComposeServers:

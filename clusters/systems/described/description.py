@@ -165,11 +165,13 @@ def read_description(file: str) -> Description:
     """Read a file.
 
     Raises:
-        UsageError: it cannot be read, is no TOML, or has a wrong key.
+        UsageError: it cannot be read, is not TOML, or has a wrong key.
     """
     content = read_toml(Path(file), dict[str, Any], "docs/how-to-describe.md shows such a file")
     if "workers" in content:
-        raise UsageError(f"{file} describes workers, and no system", "test them with `kingslayer run` or pytest")
+        raise UsageError(
+            f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"
+        )
     top = table(content, _File, file)
     raw, requests = top.client, {}
     if isinstance(raw, dict):
@@ -245,4 +247,4 @@ def _check_patterns(patterns: Iterable[str], where: str) -> None:
             hint = "correct it; in single quotes, TOML keeps a backslash as it is"
             raise UsageError(f"{where}: {pattern!r} is not a valid regular expression: {error}", hint) from None
         if is_empty:
-            raise UsageError(f"{where}: {pattern!r} matches an empty line", "give words that the line must have")
+            raise UsageError(f"{where}: {pattern!r} matches an empty line", "use a pattern that requires some text")

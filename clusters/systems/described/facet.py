@@ -98,7 +98,7 @@ class DescribedFacet:
                     return []
                 if not waits:
                     raise
-                await asyncio.sleep(POLL_S)  # the refused try had no effect, so the next one is no resend
+                await asyncio.sleep(POLL_S)  # the refused try had no effect, so the next one is not a resend
 
     async def _stream(self, method: Method, *given: Any) -> AsyncIterator[Any]:
         arguments = _named(method, given)

@@ -120,7 +120,7 @@ def _hint(error: Exception) -> str:
     if isinstance(error, _Explained):
         return error.hint
     if isinstance(error, ClientError):
-        return "correct the place of the result, or list such an answer under no or fail"
+        return "correct the location in `result`, or list such an answer under no or fail"
     return "correct the client; if this answer means no, such as for a missing key, list it under no"
 
 
@@ -129,7 +129,7 @@ class _Explained(OSError):
 
 
 class _Misread(_Explained):
-    hint = 'say where the value stands, as in result = "/value"; for a value in a string, write "/value:text"'
+    hint = 'give the location of the value, as in result = "/value"; for a value in a string, write "/value:text"'
 
 
 class _FromZero(_Explained):

@@ -214,7 +214,7 @@ class LogChannel(HttpChannel):
         try:
             return msgspec.convert(value, kind, strict=False)
         except msgspec.ValidationError:
-            raise unreadable(f"{self.source}: {shown(value)} is no offset, and no list of messages") from None
+            raise unreadable(f"{self.source}: {shown(value)} is neither an offset nor a list of messages") from None
 
 
 CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {

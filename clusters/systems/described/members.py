@@ -139,7 +139,7 @@ class Members:
                 return
             except _Ended:
                 continue
-        raise ClusterError(f"{self.where}: the server of {node.name} ends when it joins", await log_tail(node))
+        raise ClusterError(f"{self.where}: the server of {node.name} exits when it joins", await log_tail(node))
 
     async def _is_member(self, node: Node) -> bool:
         listed: set[str] = set()

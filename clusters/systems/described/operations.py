@@ -76,13 +76,13 @@ class Operation:
         if method.struct is not None and not isinstance(given.result, str):
             self._fields = _fields(method, given.result or {}, known, where)
         elif isinstance(given.result, dict):
-            raise UsageError(f"{where} result: expected a string, got a table", 'write a place such as "/value"')
+            raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
         elif given.result is not None or method.returns not in (bool, types.NoneType):
             self._whole = Place(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
         has_id = self._fields is None or "id" in self._fields or "client" in self.request.placeholders
         if method.struct is Grant and not has_id:
             hint = 'say where the id stands, as in result = { id = "/lease" }, or send {client} as the owner'
-            raise UsageError(f"{where} has no id of the grant", hint)
+            raise UsageError(f"{where} does not say where the response has the id of the grant", hint)
 
     def result(self, reply: Reply, values: Values) -> Any:
         """Return the result in a reply that says that the operation happened."""
@@ -107,7 +107,9 @@ def operations_of(
     methods = {name: method for name, method in methods_of(facet).items() if not method.is_stream}
     required = [name for name in methods_of(facet) if name not in (BUILT_IN.get(facet), "cas")]
     if set(required) - set(methods):
-        raise UsageError(f"{where}: a stream cannot be described by requests", "write a client program for it")
+        raise UsageError(
+            f"{where}: a streaming method cannot be described as an HTTP request", "write a client program for it"
+        )
     if facet == "register":
         methods[CREATE] = methods["cas"]
     require_keys(raw, methods, required, where)
@@ -129,7 +131,7 @@ def _check_cas(raw: Mapping[str, Any], where: str) -> None:
     if CREATE in raw and "cas" not in raw:
         raise UsageError(f"{where} has {CREATE}, but no cas", f"add cas, or leave out {CREATE}")
     if OLD_VERSION in used and not has_version:
-        hint = 'say where the answer has it, as in read = { request = "GET /{key}", version = "/version" }'
+        hint = 'give its location in the response, as in read = { request = "GET /{key}", version = "/version" }'
         raise UsageError(f"{where} cas sends {{{OLD_VERSION}}}, but read has no version", hint)
     if has_version and "cas" in raw and used.isdisjoint(("old", OLD_VERSION)):
         raise UsageError(f"{where} cas does not send the version that read returns", f"send it as {{{OLD_VERSION}}}")

@@ -135,7 +135,7 @@ class Place:
         is_stored: whether a stored value stands there. If that comes as a text, the text is JSON.
 
     Raises:
-        UsageError: the text is no place.
+        UsageError: the text is not a place.
     """
 
     def __init__(self, text: str, known: Collection[str], where: str, *, is_stored: bool = False) -> None:
@@ -176,7 +176,7 @@ class Place:
             return reply.headers[self._place.removeprefix(HEADER).strip().lower()]
         if not self._place:
             if reply.may_be_cut and not reply.body:
-                raise ValueError("an empty body is no proof that there is no value")
+                raise ValueError("an empty body is not a proof that there is no value")
             is_text = self._is_stored or self._encoding or not _is_json(reply.body)
             return reply.body.decode().strip() if is_text else msgspec.json.decode(reply.body)
         return self._walk(msgspec.json.decode(reply.body), values)
@@ -184,7 +184,7 @@ class Place:
     def _walk(self, found: Any, values: Values) -> Any:
         for step in self._steps:
             if isinstance(found, str):
-                raise TypeError("a string has no members")
+                raise TypeError("a string has no fields")
             found = found[int(step) if isinstance(found, list) else fill(step, values)]
         return found
 

@@ -56,7 +56,9 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     """
     server, where = description.server, description.where("server")
     if server.start is None and server.image is None and server.compose is None:
-        raise UsageError(f"{where} lacks start, image or compose", 'add start = "./server --listen {ip}:7000"')
+        raise UsageError(
+            f"{where} needs one of the keys start, image and compose", 'add start = "./server --listen {ip}:7000"'
+        )
     for key, others in {"compose": ("start", "first", "join", "image", "files"), "image": ("files",)}.items():
         if getattr(server, key) is not None and (more := [other for other in others if getattr(server, other)]):
             raise UsageError(f"{where} has both {key} and {more[0]}", f"leave {more[0]} out")
@@ -95,7 +97,7 @@ class ProgramServers:
         for name in (templates.fill(each, chosen) for each in description.server.files):
             if not (path := description.folder / name).exists():
                 where = description.where("server", "files")
-                raise UsageError(f"{where}: there is no {name}", f"relative paths begin in {description.folder}")
+                raise UsageError(f"{where}: there is no {name}", f"paths are relative to {description.folder}")
             self.paths.append(path.resolve())
         for key, (program, *arguments) in self._commands.items():
             self._install(templates.fill(program, chosen), description.where("server", key))

@@ -63,7 +63,9 @@ class Status:
         if given.role is None if given.request else description.client.program is None:
             raise UsageError(f"{where} needs request and role", 'add request = "GET :7000/status" and role = "/role"')
         if given.atomic and given.request and given.term is None:
-            raise UsageError(f"{where} is atomic, but has no term", 'say where it stands, as in term = "/term"')
+            raise UsageError(
+                f"{where} is atomic, but has no term", 'give its location in the response, as in term = "/term"'
+            )
         texts = {"role": given.role, "term": given.term, "leader": given.leader}
         templates.check(given.id, known, f"{where} id")
         if given.id is not None and given.id.startswith("/"):

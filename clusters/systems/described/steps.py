@@ -81,7 +81,7 @@ class Question:
         self.places: dict[str, Place] = {}
         for key, usual in places.items():
             if not isinstance(text := given.pop(key, usual), str):
-                raise UsageError(f"{where} {key}: expected a string", 'write a place such as "/value"')
+                raise UsageError(f"{where} {key}: expected a string", 'write a JSON Pointer such as "/value"')
             self.places[key] = Place(text, description.placeholders, f"{where} {key}")
         self.step = step_of(given if isinstance(raw, dict) else raw, description, where)
 
@@ -125,7 +125,7 @@ def require_program(word: str, folder: Path, where: str) -> Path:
         raise UsageError(f"{where}: there is no program {word} on the PATH", hint)
     if (folder / word).is_file():
         raise UsageError(f"{where}: {word} is not executable", f"run chmod +x {command_line([word])}")
-    raise UsageError(f"{where}: there is no program {word}", f"build it; relative paths begin in {folder}")
+    raise UsageError(f"{where}: there is no program {word}", f"build it; paths are relative to {folder}")
 
 
 async def _connect(port: int, values: Values) -> Reply:

@@ -280,7 +280,7 @@ class DescribedSystem:
             if is_late:
                 hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
                 if description.server.compose is not None and not description.server.services:
-                    hint = f"if this service is no server, list only the servers under services. Otherwise {hint}"
+                    hint = f"if this service is not a server, list only the servers under services. Otherwise {hint}"
                 raise ClusterError(f"{description.file}: {node.name}: {why}", hint)
             await asyncio.sleep(POLL_S)
 

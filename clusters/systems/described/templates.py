@@ -99,9 +99,11 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
     if any("\0" in word for word in words):
         raise UsageError(f"{where} has a NUL character", "remove it")
     if isinstance(command, str) and (operators := [word for word in words if _SHELL.fullmatch(word)]):
-        raise UsageError(f"{where} has {operators[0]}, but no shell runs it", "put the commands into a script")
+        raise UsageError(
+            f"{where} has {operators[0]}, but commands are not run by a shell", "put the commands into a script"
+        )
     if re.match(r"\w+=", words[0]):
-        raise UsageError(f"{where} begins with {words[0]}, but no shell runs it", env_hint)
+        raise UsageError(f"{where} begins with {words[0]}, but commands are not run by a shell", env_hint)
     return words
 
 

@@ -39,7 +39,7 @@ class EtcdKeyspace(LeasedConnection):
     async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
         """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit.
 
-        A value that is no JSON comes as text.
+        A value that is not JSON comes as text.
         """
         request = kv.txn_request([], [kv.get_range(_name(first), _name(end), limit) for first, end, limit in spans])
         return [[_lenient(each) for each in found] for found in kv.txn_reply(await self.look(kv.TXN, request)).seen]

@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.etcd.wire.protobuf import WireError
 _NEVER: Final = 1 << 62
 """A revision that is never reached."""
 READ_AHEAD: Final = 16
-"""So many replies wait for a slow consumer. Further ones stay in the server."""
+"""This many replies wait for a slow consumer. Further ones stay in the server."""
 
 
 class EtcdWatch(Connection):

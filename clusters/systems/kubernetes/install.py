@@ -15,7 +15,7 @@ PROGRAM: Final = Program(("kube-apiserver",), ("--version",), "Kubernetes v")
 
 
 def sources(version: str) -> list[Source]:
-    """Return where a version is looked for: the makers' release, and then conda-forge."""
+    """Return where a version is looked for: the upstream release, and then conda-forge."""
     url = f"https://dl.k8s.io/release/v{version}/bin/linux/{go_machine()}/kube-apiserver"
     return [Release(url, f"{url}.sha256"), Conda("kubernetes-server", version)]
 

@@ -33,7 +33,7 @@ def default_version() -> str:
 
 
 def sources(version: str) -> list[Source]:
-    """Return where a version is looked for. The makers of Redis publish source code, but no programs."""
+    """Return where a version is looked for. Redis publishes source code, but no binaries."""
     return [*SOURCES.get(version, ()), Conda("redis-server", version)]
 
 

@@ -157,7 +157,7 @@ def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
             code = process.wait(ASK_LIMIT_S)
         except subprocess.TimeoutExpired:
             hint = "give a build of this system's server: it prints its version and ends"
-            raise UsageError(f"{what} does not tell its version within {ASK_LIMIT_S:g} s", hint) from None
+            raise UsageError(f"{what} did not print its version within {ASK_LIMIT_S:g} s", hint) from None
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)

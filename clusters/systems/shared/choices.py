@@ -27,7 +27,7 @@ def choose_release(version: str, versions: Sequence[str], oldest: str, system: s
         system: its name, for the message.
 
     Raises:
-        UsageError: it is no version, or too old.
+        UsageError: it is not a version, or too old.
     """
     if version in versions:
         return version
@@ -36,7 +36,7 @@ def choose_release(version: str, versions: Sequence[str], oldest: str, system: s
     if not (oldest and re.fullmatch(VERSION, version)):
         raise UsageError(f"{system} {version} is not a known version", hint)
     if numbers(version) < numbers(oldest):
-        raise UsageError(f"{system} {version} is too old: kingslayer knows the settings from {oldest} on", hint)
+        raise UsageError(f"{system} {version} is too old: kingslayer supports {oldest} and later", hint)
     return version
 
 
@@ -70,5 +70,5 @@ def choose(name: str, options: Mapping[str, Any], allowed: Sequence[str], system
     """
     value = options.get(name, allowed[0])
     if value not in allowed:
-        raise UsageError(f"{name}={value} is not possible with {system}", f"choose one of {', '.join(allowed)}")
+        raise UsageError(f"{name}={value} is not supported by {system}", f"choose one of {', '.join(allowed)}")
     return str(value)

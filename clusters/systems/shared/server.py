@@ -44,7 +44,7 @@ class ServerSystem(ABC):
     `status`. Its package has one file for each facet: the client of the facet "lock" is in `lock.py`.
 
     Attributes:
-        title: the name as its makers write it, for messages.
+        title: the name as upstream writes it, for messages.
         info: the first value of each of its options is the default.
         summary, versions, options: copies of these fields of `info`.
         oldest: the first version whose settings and answers are understood. Every release from it on can be fetched.

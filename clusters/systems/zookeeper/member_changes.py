@@ -37,7 +37,7 @@ def ensemble_in(reply: str) -> Ensemble:
         OSError: it names none, because the server does not serve.
     """
     if not (version := re.search(r"^version=([0-9a-f]+)$", reply, re.MULTILINE)):
-        raise OSError(f"it does not tell its members: {reply.strip()[:100]}")
+        raise OSError(f"it does not report its members: {reply.strip()[:100]}")
     servers = re.findall(r"^server\.(\d+)=([^:]+):", reply, re.MULTILINE)
     return Ensemble({ip: int(number) for number, ip in servers}, int(version[1], 16))
 

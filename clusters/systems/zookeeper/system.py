@@ -116,7 +116,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
                 leader = node.name if role == "leader" else None
                 return NodeStatus(role, epoch, leader, _last_transaction(reply), atomic=True)
             epoch = after
-        raise OSError(f"{node.name}: its epoch changed at each of {STATUS_TRIES_MAX} tries")
+        raise OSError(f"{node.name}: its epoch changed during each of {STATUS_TRIES_MAX} attempts to read it")
 
     async def running_version(self, node: Node) -> str:
         """See HasUpgrades."""

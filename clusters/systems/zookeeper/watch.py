@@ -7,7 +7,7 @@ once, in the order of the transactions, and with the transaction's id (ZOOKEEPER
 - A watch ends with its connection, and another one cannot continue where it ended.
 - An event says that a node was set, but not to what. So a change has no value.
 
-A key is stored at a node below the nodes of its prefixes, which are divided by slashes. Those nodes are no keys.
+A key is stored at a node below the nodes of its prefixes, which are divided by slashes. Those nodes are not keys.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from kingslayer import JobQueue
 
 @pytest.fixture
 def schedulers(redis_address, tmp_path):
-    """Return three workers that keep results for so many seconds, and that are paused in turn."""
+    """Return three workers that keep results for this many seconds, and that are paused in turn."""
 
     def register(job, address):
         (tmp_path / "job").write_text(job)

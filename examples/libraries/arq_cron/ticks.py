@@ -1,6 +1,6 @@
 """A worker of arq with a cron job for each second. Run: python ticks.py HOST:PORT FILE SECONDS
 
-The file has the job's name, and arq keeps the result of each firing for so many seconds.
+The file has the job's name, and arq keeps the result of each firing for this many seconds.
 """
 
 import sys

@@ -31,7 +31,7 @@ class Identity(NamedTuple):
     place: str = ""
 
     def matches(self, other: Identity) -> bool:
-        """Say whether both may be the same anomaly. What one of them does not know is no difference."""
+        """Say whether both may be the same anomaly. What one of them does not know is not a difference."""
         return all(mine == theirs or not (mine and theirs) for mine, theirs in zip(self, other, strict=True))
 
     def pattern(self) -> str:

@@ -53,7 +53,7 @@ class Journal:
         try:
             lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
         except msgspec.DecodeError as error:
-            raise HistoryError(f"{folder / RUNS}: {error}", f"remove {folder / UNFINISHED} to begin anew") from None
+            raise HistoryError(f"{folder / RUNS}: {error}", f"remove {folder / UNFINISHED} to start over") from None
         file.truncate(len(whole))
         self.outcomes = [line.outcome for line in lines]
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
@@ -63,7 +63,7 @@ class Journal:
         """Return a line that says whether the night begins or resumes."""
         if not self.outcomes:
             return f"beginning {self.folder}"
-        return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to begin anew"
+        return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
         """Return how much of the night has passed."""
@@ -105,7 +105,7 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
             link.replace(store / LATEST)  # in one step, because other campaigns may use the store
             yield Journal(folder, seed, file)
     except OSError as error:
-        raise ClusterError(f"the night in {folder} cannot go on: {error}", "the same command resumes it") from error
+        raise ClusterError(f"the night in {folder} cannot continue: {error}", "the same command resumes it") from error
 
 
 def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:

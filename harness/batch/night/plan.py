@@ -109,7 +109,10 @@ def series_of(night: Night, path: Path) -> list[Series]:
             seeds = runs.seeds or (None if night.seconds < math.inf else 1)
             for config in _configs(runs, values, path.parent) if runs.systems else _others(runs, table, path.parent):
                 if config.command() in found:
-                    raise UsageError(f"{' '.join(combination(config))} is there twice", "use `weight` or `seeds`")
+                    raise UsageError(
+                        f"{' '.join(combination(config))} is listed twice",
+                        "to run it more often, use `weight` or `seeds`",
+                    )
                 found[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
@@ -125,7 +128,9 @@ def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[R
     if bool(runs.tests) == bool(runs.maelstrom):
         raise UsageError("it needs one of the keys `systems`, `tests` and `maelstrom`", _HINT)
     if odd := sorted(table.keys() - {"tests", "maelstrom", "seeds", "weight"}):
-        raise UsageError(f"`{odd[0]}` is only for `systems`", "say it in the test, or in the table `maelstrom`")
+        raise UsageError(
+            f"`{odd[0]}` applies only to a table with `systems`", "set it in the test, or in the table `maelstrom`"
+        )
     for test in runs.tests:
         file, colons, name = test.partition("::")
         yield whole_test(os.path.relpath(folder / file) + colons + name)

@@ -63,7 +63,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """Known findings and single errors do not count. But a row without evidence is no pass."""
+        """Known findings and single errors do not count. But a row without evidence is not a pass."""
         return 1 if self.new else 130 if not self.is_finished else 4 if self.untested else 0
 
 

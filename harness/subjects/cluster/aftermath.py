@@ -19,7 +19,7 @@ RATES_MIN: Final = {"memory": 1 << 20, "disk": 256 << 10, "log": 20 << 10}
 PERIODS_S: Final = (0.2, 0.4, 0.8, 1.6)
 """Something must grow in each of these periods. So a quiet node costs a run only the first."""
 LIVES_S: Final = 5.0
-"""A server that lives for so long after its start is in no loop."""
+"""A server that lives for this long after its start is in no loop."""
 POLL_S: Final = 0.1
 
 

@@ -1,6 +1,6 @@
 """Finds a server's own alarms in its output: panics, failed assertions, and reports of sanitizers and race detectors.
 
-A stack trace alone is no alarm. Servers log exceptions that they have handled, Go and Java print all stacks on SIGQUIT,
+A stack trace alone is not an alarm. Servers log handled exceptions, Go and Java print all stacks on SIGQUIT,
 and Python prints a traceback on SIGINT. So each default pattern is a message that a runtime reserves for a bug.
 """
 
@@ -81,7 +81,7 @@ class Alarm(NamedTuple):
         at: the offset of its first line, in bytes.
         unless: the effects of faults that explain it. A system's own patterns hold under more faults than the defaults.
         shortage: the error of the machine that it names, if any.
-        is_excused: whether the system says that it is no alarm.
+        is_excused: whether the system says that it is not an alarm.
         place: the function that raised it, if a stack trace tells.
     """
 
@@ -116,7 +116,7 @@ class Alarms:
             raise ContractError(f"`stops_by_design` is {self._by_design!r}", "give True, or exit codes such as (3,)")
 
     def excuses(self, text: str) -> bool:
-        """Return whether the system says that this text is no alarm."""
+        """Return whether the system says that this text is not an alarm."""
         return any(pattern.search(line) for pattern in self._excuses for line in text.splitlines())
 
     def find(self, log: bytes) -> list[Alarm]:
@@ -177,7 +177,7 @@ def shortage(text: str) -> str:
 
 def _compiled(patterns: Iterable[str], name: str) -> list[re.Pattern[str]]:
     if isinstance(patterns, str):  # each of its letters would be a pattern
-        raise ContractError(f"{name} of the system is one string", "give a list of regular expressions")
+        raise ContractError(f"{name} of the system is a single string", "give a list of regular expressions")
     try:
         return [re.compile(pattern) for pattern in patterns]
     except (re.error, TypeError) as error:

@@ -127,7 +127,9 @@ def _checked(
         if not isinstance(items, AsyncIterable):
             if asyncio.iscoroutine(items):
                 items.close()
-            raise ContractError(f"{method} returned no stream", f"write it with `async def` and `yield`: {rule}")
+            raise ContractError(
+                f"{method} did not return an async iterator", f"write it with `async def` and `yield`: {rule}"
+            )
         return _Stream(aiter(items), lambda item: check(item, typing.get_args(returned)[0]), nodes)
 
     return stream if typing.get_origin(returned) is AsyncIterator else answer

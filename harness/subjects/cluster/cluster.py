@@ -213,7 +213,7 @@ class Cluster:
     async def restart(self, name: str) -> None:
         """Start the server of a node again, on its present data.
 
-        The System may wait until the server serves, and raise an error if it does not. That is no error of the start.
+        The System may wait until the server serves, and raise an error if it does not. That does not fail the start.
 
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
@@ -251,7 +251,7 @@ class Cluster:
         """Return a node's role, term and leader.
 
         Raises:
-            ContractError: the answer is no NodeStatus, or names a role or a node that does not exist.
+            ContractError: the answer is not a NodeStatus, or names a role or a node that does not exist.
             Exception: the node does not answer in time.
         """
         system = cast(HasStatus, self.system)  # isinstance is slow for a protocol
@@ -289,7 +289,7 @@ class Cluster:
             at: the state to sum up; None is the newest.
 
         Raises:
-            ContractError: the answer is no NodeDigest, or its `at` does not tell two states apart.
+            ContractError: the answer is not a NodeDigest, or its `at` does not tell two states apart.
             Exception: the node does not answer in time.
         """
         assert isinstance(self.system, HasDigest)

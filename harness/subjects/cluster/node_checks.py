@@ -42,7 +42,7 @@ ROUND_S: Final = 0.5
 
 SPARED_MAX: Final = 3
 LINES_MAX: Final = 20
-"""So many alarms of a log are recorded: the first ones and the last ones, because a fault may excuse a series."""
+"""This many alarms of a log are recorded: the first ones and the last ones, because a fault may excuse a series."""
 
 Condition = Mapping[str, Sequence[str]]
 """The state of a node that faults change, by part (rules, mounts, limits, …): one text for each item."""
@@ -122,12 +122,14 @@ async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -
 
 
 async def warn_of_unseen_sites(cluster: Cluster, schedule: Schedule, warn: Callable[[str], None]) -> None:
-    """Name each pattern of crash points that fits no call of the boot. It is no error: a rare site may come later."""
+    """Name each pattern of crash points that fits no call of the boot. This only warns: a rare site may come later."""
     steps = (step for step in schedule.steps if "file_points" in family(step.kind).uses)
     if patterns := sorted({step.params.get("pattern", "") for step in steps} - {""}):
         sites = summed([await node.file_points.sites() for node in cluster.nodes.values()])
         for pattern in (each for each in patterns if not any(re.search(each, site) for site in sites)):
-            warn(f"no site matches {pattern!r} so far; the servers have visited: {', '.join(sites) or 'none'}")
+            warn(
+                f"no failpoint matches {pattern!r} so far; the servers have reached these: {', '.join(sites) or 'none'}"
+            )
 
 
 async def store_sites(cluster: Cluster, folder: RunFolder) -> None:

@@ -223,7 +223,7 @@ class _Watch:
         self._last_words: tuple[str, ...] = ()  # of a server that was started here, and has ended again
 
     async def run(self) -> None:
-        """Return when the node serves, when it is no member any more, or when its machine is gone."""
+        """Return when the node serves, when it is not a member any more, or when its machine is gone."""
         loop = asyncio.get_running_loop()
         pause_s, start_s = START_AGAIN_S, loop.time()
         while await self._ask():

@@ -174,7 +174,9 @@ class Session:
             raise UsageError(f"the scenario {name} does not fit {self.system.name}: {why}")
         if config.workload not in scenario.facts.workloads:
             seeing = ", ".join(scenario.facts.workloads)
-            observer.warn(f"the workload {config.workload} may not see the mistake of {name}; these do: {seeing}")
+            observer.warn(
+                f"the workload {config.workload} may miss the bug that {name} looks for; these can detect it: {seeing}"
+            )
 
     def parts(self, prepared: Prepared) -> frozenset[str]:
         """Return the parts that the nodes must have for the faults of a run."""
@@ -233,9 +235,7 @@ def _check_info(config: RunConfig, system: System) -> None:
         what = f"{system.name} needs at least {info.nodes_min} nodes, and the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
     if info.is_described and (unknown := [each for each in (*info.survives, *info.not_in_all) if each not in FAMILIES]):
-        raise UsageError(
-            f"{config.system}: {unknown[0]!r} is no family of faults", f"choose from {', '.join(FAMILIES)}"
-        )
+        raise UsageError(f"{config.system}: {unknown[0]!r} is not a fault family", f"choose from {', '.join(FAMILIES)}")
 
 
 def _check_rate(config: RunConfig) -> None:
@@ -297,7 +297,7 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
                 what = f"neither {config.system} nor the workload {config.workload} has an option {name!r}"
             raise UsageError(what, f"choose one of {', '.join(known)}" if known else "remove it: there are no options")
         if known[name] and value not in known[name]:
-            raise UsageError(f"{name}={value} is not possible", f"choose one of {', '.join(known[name])}")
+            raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(known[name])}")
 
 
 def check_facets(config: RunConfig, workload: workloads.Workload, system: System) -> None:
@@ -351,7 +351,7 @@ def check_bug(config: RunConfig, system: System) -> None:
         return
     if config.workload not in (able := workloads_for_bug(system, bug)):
         raise UsageError(
-            f"the workload {config.workload} cannot show the bug {bug}", f"use --workload {' or '.join(able)}"
+            f"the workload {config.workload} cannot detect the bug {bug}", f"use --workload {' or '.join(able)}"
         )
 
 

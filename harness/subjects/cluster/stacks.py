@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 TRACE_BYTES: Final = 8192
-"""A trace is looked for in so much of the log before and after an alarm."""
+"""A trace is looked for in this much of the log before and after an alarm."""
 GAP_LINES: Final = 6
 """A trace that begins later belongs to another message."""
 

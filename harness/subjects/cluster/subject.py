@@ -44,7 +44,7 @@ RECOVER_S: Final = BOUND_S + 1.0
 """How long nodes may take to serve again, besides the length of the longest fault. The checker needs BOUND_S."""
 FINAL_S: Final = 15.0
 CLIENT_PROCESSES: Final = 4
-"""So many there are if a fault needs them and the user has not asked for any."""
+"""This many there are if a fault needs them and the user has not asked for any."""
 
 
 class ClusterSubject(Subject):
@@ -164,7 +164,7 @@ class ClusterSubject(Subject):
         relays = self._cluster.relays
         if relays and not any(link.carried_bytes for link in relays.values()):
             message = f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP"
-            raise ContractError(message, "let them do so, or use the fault access in place of those of connections")
+            raise ContractError(message, "make them do so, or use the fault access instead of connection faults")
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
         cluster, faults, recorder = self._cluster, self._faults, run.recorder

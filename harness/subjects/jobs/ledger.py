@@ -98,7 +98,7 @@ class Ledger:
 
         Args:
             until_s: when to give up.
-            for_repeats: wait so long even if all jobs have ended, because one of them may come again.
+            for_repeats: wait this long even if all jobs have ended, because one of them may come again.
         """
         while (self.missing or for_repeats) and self.now_s() < until_s:
             if len(self.ready) < len(self.workers):

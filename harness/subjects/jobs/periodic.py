@@ -17,7 +17,7 @@ from kingslayer.harness.subjects.jobs.subject import START_S, Queue
 from kingslayer.history.op import CLIENT, RUN
 
 PERIODS: Final = 10
-"""A run lasts for so many periods, unless the user says otherwise."""
+"""A run lasts for this many periods, unless the user says otherwise."""
 
 
 class Schedulers(Queue):
@@ -49,7 +49,7 @@ class Schedulers(Queue):
             self._served.require_used(min(self._ledger.ready))
 
     async def _fired(self, times: int, within_s: float) -> bool:
-        """Wait until the job has fired so often from now on, and return whether it did."""
+        """Wait until the job has fired this many more times, and return whether it did."""
         count, end_s = self._ledger.runs + times, time.monotonic() + within_s
         while self._ledger.runs < count and time.monotonic() < end_s and not self._run.stop.is_set():
             await asyncio.sleep(ASK_S)

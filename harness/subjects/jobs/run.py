@@ -89,7 +89,7 @@ class JobQueue:
 
     def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[Queue, Path]:
         if type(period) not in (int, float) or not 0 < PERIODS * period <= RUN_S_MAX:
-            raise UsageError(f"period={period!r} is not possible: give a few seconds at most, and more than 0")
+            raise UsageError(f"period={period!r} is not valid: give a positive number, a few seconds at most")
         if wrong := [each for each in promises if each not in PROMISES[:2]]:
             raise UsageError(
                 f"a periodic job has no promise {wrong[0]!r}: choose from {PROMISES[0]!r}, {PROMISES[1]!r}"

@@ -63,7 +63,7 @@ class Runs:
         return f"{job}-{self._suffix}"
 
     async def warmed_up(self, count: int) -> None:
-        """Wait until so many of the first jobs have begun."""
+        """Wait until this many of the first jobs have begun."""
         while self._warm_ups < count:
             await asyncio.sleep(ASK_S)
 
@@ -118,7 +118,7 @@ class Runs:
             message = "a job ran in a process that is none of this run's workers"
             raise ContractError(message, f"stop other workers of the queue, and let jobs inherit ${WORKER}")
         if not job.startswith(WARM_UP) and not self._ledger.knows(job):
-            raise ContractError(f"run_job got {reprlib.repr(job)}: give it the str that submit got")
+            raise ContractError(f"run_job got {reprlib.repr(job)}: pass it the string that submit received")
 
     async def _accompany(
         self, job: str, name: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

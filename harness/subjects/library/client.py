@@ -33,10 +33,10 @@ TURN_S: Final = 0.25
 """How long a request waits for another one that goes first."""
 
 CALLS_AFTER_CANCEL: Final = 8
-"""So often an object is still asked for something after a cancel, as in a real program: it may be confused now."""
+"""An instance gets up to this many more calls after a cancel, as in a real program: its state may be corrupt."""
 
 RELEASES_MAX: Final = 3
-"""So often an object is asked to release the lock, until the outcome is known."""
+"""A release is tried up to this many times, until its outcome is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +294,7 @@ class FunctionClient:
         recorder, slot = self._shared.recorder, self._slot.name
         life = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
         if not is_on_purpose:
-            recorder.exception("run", slot, ClientError("its process has ended by itself"))
+            recorder.exception("run", slot, ClientError("its process exited unexpectedly"))
         unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}
         recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life | unheard)
 

@@ -145,7 +145,7 @@ class _Forked(Process):
 
     def _end(self, is_killed: bool) -> None:
         if not self.has_ended:
-            error = Indefinite("the worker was killed") if is_killed else ClientError("its process has ended by itself")
+            error = Indefinite("the worker was killed") if is_killed else ClientError("its process exited unexpectedly")
             for number, answers in self._waiting.items():
                 answers.put_nowait(Answer(number, error=error))
         super()._end(is_killed)

@@ -43,7 +43,7 @@ NAME: Final = "{worker}"
 """A program finds its name in place of this in its command, and in the variable WORKER of its environment."""
 
 START_PATIENCES: Final = 3
-"""The first programs may take so many times `patience` to get ready. All start at once, and a JVM is slow."""
+"""The first programs may take this many times `patience` to get ready. All start at once, and a JVM is slow."""
 RETRY_S: Final = 0.5
 """The wait before a program that has ended by itself is started again, or one that could not connect is asked again."""
 FOR_EVER_S: Final = 86_400.0

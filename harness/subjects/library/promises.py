@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 TIMEOUTS_MIN: Final = 4
-"""Workers let holds expire only in a run that lasts so many timeouts. A shorter one would do little but wait."""
+"""Workers let holds expire only in a run that lasts this many timeouts. A shorter one would do little but wait."""
 
 ROUNDING_S: Final = 2.0
 """A lease in whole seconds may be a second longer than it seems, and its server may look only once a second."""

@@ -137,7 +137,7 @@ class Workers:
         values = checks.read_arguments(self)
         if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
             raise UsageError(
-                f"permits={permits!r} is not possible: give a whole number from 1, below count={self.count}"
+                f"permits={permits!r} is not valid: give a whole number of at least 1, and below count={self.count}"
             )
         timeout_s = values.get("timeout")
         usual_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
@@ -145,7 +145,7 @@ class Workers:
         config, store = varied(given, self.store)
         if self.renews and not (timeout_s and kind in (LOCK, CLAIMS)):
             raise UsageError(
-                "renews=True is for check_lock and check_claims, and needs the length of a lease as timeout"
+                "renews=True works only with check_lock and check_claims, and needs timeout, the length of a lease"
             )
         promises = Promises(
             timeout_s,
@@ -163,9 +163,11 @@ class Workers:
 
     def _require_usable(self) -> None:
         if not callable(self.connect):
-            raise UsageError(f"Workers got an object of {self._name}: give a class or function that makes one")
+            raise UsageError(f"Workers got an instance of {self._name}: pass the class itself, or a factory function")
         if self.virtual_time and (self.processes or self.server is not None):
-            raise UsageError("virtual_time=True cannot be used with processes or a server, which keep the real time")
+            raise UsageError(
+                "virtual_time=True cannot be used with processes or a server, because they run in real time"
+            )
         for each in self._refusals:
             if not (issubclass(each, Exception) if isinstance(each, type) else isinstance(each, str) and each):
                 raise UsageError(

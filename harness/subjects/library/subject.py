@@ -201,7 +201,9 @@ class Library(Subject):
         name, promises = self.config.system, self.promises
         if self.checked is LEADER and CAMPAIGN in found and "leader" not in found:
             if not (found[CAMPAIGN] or "close" in found or self.in_processes):
-                raise UsageError(f"nothing can end {name}.campaign in a thread: give processes=True, or add close()")
+                raise UsageError(
+                    f"kingslayer cannot stop {name}.campaign in a thread: give processes=True, or add close()"
+                )
             deadline_s = (promises.timeout or 0.0) if promises.deadline is None else promises.deadline
             self.checked, self.promises = ELECTOR, replace(promises, deadline=deadline_s)
         elif promises.deadline is not None:

@@ -35,7 +35,7 @@ KILL_HOLD_S: Final = 2.0
 """How long a worker waits at most, with what it has, for a killed server to come back and give it to another one."""
 
 BACKLOG: Final = 4
-"""So many tasks for each worker wait when the server is killed: more than the claims that the kill leaves in doubt."""
+"""This many tasks per worker wait when the server is killed: more than the claims that the kill leaves in doubt."""
 BACKLOG_S: Final = 0.5
 """How long before the kill the workers begin to submit them."""
 
@@ -59,7 +59,7 @@ POLL_S: Final = 0.1
 """How often an elector is asked what its callbacks have said."""
 
 GRANTS_MIN: Final = 2 * HOLDS_MIN
-"""On a slow machine, workers go on after the time limit until there were so many grants outside of rushes."""
+"""On a slow machine, workers go on after the time limit until there were this many grants outside of rushes."""
 
 BEHAVIOURS: Final = {"brief": 0.76, "any length": 0.04, "dies": 0.06, "slow": 0.14}
 """The shares of the ways in which a holder behaves. It dies or is slow only where holds expire."""

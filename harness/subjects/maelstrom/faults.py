@@ -38,7 +38,7 @@ def plan_faults(config: RunConfig, nodes: Sequence[str]) -> Schedule:
         UsageError: a family is not possible, or the file of the schedule is wrong.
     """
     if strange := [name for name in config.nemesis if name not in possible()]:
-        raise UsageError(f"--nemesis {strange[0]} is not possible", f"choose among {', '.join(possible())}, or none")
+        raise UsageError(f"--nemesis {strange[0]} is not valid", f"choose among {', '.join(possible())}, or none")
     families = tuple(name for name in config.nemesis if len(nodes) > 1 or name != PARTITION)
     style = Style(nodes, possible(), "partitions {}", overhang_s=OVERHANG_S, aim=partial(_aim, nodes))
     return plan_run(replace(config, nemesis=families), style=style)

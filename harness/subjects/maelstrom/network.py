@@ -23,7 +23,7 @@ JOURNAL_BYTES_MAX: Final = 256 << 20
 """Beyond this size, the journal gets only the messages of clients."""
 
 TYPES_MAX: Final = 100
-"""So many types of messages are counted each by itself."""
+"""This many types of messages are counted each by itself."""
 
 _SPREADS: Final[Mapping[str, Callable[[Random], float]]] = {
     "constant": lambda random: 1.0,

@@ -47,16 +47,18 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     latency_dist: Annotated[
         Literal["constant", "uniform", "exponential"], Option("The distribution of the delays.", "NAME")
     ] = "constant"
-    loss: Annotated[float, _SHARE("Share of the messages between nodes that are lost.")] = 0.0
+    loss: Annotated[float, _SHARE("Fraction of the messages between nodes that are lost.")] = 0.0
     nemesis: Annotated[str, Option("The faults to inject, separated by commas.", "FAULTS", alias="faults")] = "none"
-    nemesis_interval: Annotated[float, _SECONDS("Rough length of faults, and of the quiet between.")] = 10.0
-    schedule: Annotated[str, Option("Inject exactly the faults of this schedule.json.", "FILE", is_path=True)] = ""
-    availability: Annotated[float, _SHARE("Share of the requests that must succeed: 0 to 1, or total.")] = 0.0
-    consistency_models: Annotated[str, Option("Of transactions.", "NAMES")] = "strict-serializable"
-    topology: Annotated[Topology, Option("Of broadcast.", "NAME")] = "grid"
+    nemesis_interval: Annotated[float, _SECONDS("Approximate length of faults, and of the pauses between.")] = 10.0
+    schedule: Annotated[
+        str, Option("Inject exactly the faults in this file, such as a run's schedule.json.", "FILE", is_path=True)
+    ] = ""
+    availability: Annotated[float, _SHARE("Fraction of the requests that must succeed: 0 to 1, or total.")] = 0.0
+    consistency_models: Annotated[str, Option("Isolation levels to check.", "NAMES")] = "strict-serializable"
+    topology: Annotated[Topology, Option("Which nodes are neighbours in the workload broadcast.", "NAME")] = "grid"
     key_count: Annotated[int, Option("Keys in use at a time, in transactions and kafka.", least=1, most=1000)] = 10
-    max_txn_length: Annotated[int, Option("Reads and writes in a transaction.", least=1)] = 4
-    max_writes_per_key: Annotated[int, Option("After this many writes, a new key takes its place.", least=1)] = 16
+    max_txn_length: Annotated[int, Option("Maximum number of reads and writes in a transaction.", least=1)] = 4
+    max_writes_per_key: Annotated[int, Option("Replace a key with a new one after this many writes.", least=1)] = 16
     log_stderr: Annotated[bool, Option("Print what the nodes log.")] = False
     log_net_send: Annotated[bool, Option("Print each message when it is sent.")] = False
     log_net_recv: Annotated[bool, Option("Print each message when it arrives.")] = False
@@ -65,10 +67,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def __post_init__(self) -> None:
         names = self.names
         if len({*names}) < len(names) or not all(re.fullmatch(r"(?!c\d+$)\w+", name) for name in names):
-            raise UsageError(f"--nodes {self.nodes} is not possible", "give different names, such as n1,n2,n3")
+            raise UsageError(f"--nodes {self.nodes} is not valid", "give different names, such as n1,n2,n3")
         if not re.fullmatch(r"[1-9]\d{0,8}n?", str(self.concurrency)):
             hint = "give a number of clients, such as 10, or 2n for two on each node"
-            raise UsageError(f"--concurrency {self.concurrency} is not possible", hint)
+            raise UsageError(f"--concurrency {self.concurrency} is not valid", hint)
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Options:

@@ -30,7 +30,7 @@ from kingslayer.text.quoting import command_line
 LINE_BYTES_MAX: Final = 64 << 20
 SHOWN_CHARS: Final = 200
 LAST_OUTPUT_S: Final = 0.2
-"""The end of a node is reported so much later: its last output may show the cause."""
+"""The end of a node is reported this much later: its last output may show the cause."""
 
 
 class _Line(msgspec.Struct, gc=False):
@@ -79,7 +79,7 @@ def find_program(name: str) -> str:
     path = os.path.expanduser(name)
     if os.path.isfile(path):
         if not os.access(path, os.X_OK):
-            raise UsageError(f"--bin {name} is not executable", f"type: chmod +x {command_line([name])}")
+            raise UsageError(f"--bin {name} is not executable", f"run chmod +x {command_line([name])}")
         return os.path.abspath(path)
     if found := shutil.which(name):
         return found
@@ -248,7 +248,7 @@ class Processes:
             raise UsageError(f"--bin {options.bin} does not start: {error.strerror}", hint) from None
 
     def signal(self, name: str, number: int) -> None:
-        """Send a signal to a node and its children. If the node ends of it, that is no failure."""
+        """Send a signal to a node and its children. If the node ends of it, that is not a failure."""
         if number == signal.SIGKILL:
             self._nodes[name].release()
         self._nodes[name].may_end |= number not in (signal.SIGSTOP, signal.SIGCONT)

@@ -77,7 +77,7 @@ def run(options: Options, store: Path, observer: Observer) -> MaelstromResult:
         assert isinstance(figures, Statistics)
         store_results(result, figures, store)
     except OSError as error:
-        raise ClusterError(f"cannot do the run: {error}", "check the free space of --store, and `ulimit -n`") from error
+        raise ClusterError(f"the run failed: {error}", "check the free space of --store, and `ulimit -n`") from error
     return MaelstromResult(result.folder, result.history, result.summary, result.record, figures)
 
 

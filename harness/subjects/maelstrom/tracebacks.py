@@ -11,7 +11,7 @@ from kingslayer.harness.run.store import NODES, RunFolder
 from kingslayer.options.limits import cut
 
 SEARCHED_BYTES: Final = 4 << 20
-"""So much is searched at each end of a log."""
+"""This much is searched at each end of a log."""
 
 _TRACEBACKS: Final = (
     r"Traceback \(most recent call last\):\n(?: .*\n)*  (?P<place>File .*)\n(?: .*\n)*(?P<error>.*)",  # Python

@@ -87,7 +87,7 @@ def read_arguments(arguments: object) -> dict[str, Any]:
     given = {key: getattr(arguments, option.field) for key, option in options.items()}
     values: dict[str, Any] = {}
     for key, option in options.items():
-        wrong = UsageError(f"{key}={given[key]!r} is not possible: {option.help[0].lower()}{option.help[1:-1]}")
+        wrong = UsageError(f"{key}={given[key]!r} is not valid: {option.help[0].lower()}{option.help[1:-1]}")
         is_missing = given[key] is None and option.default is not None
         if is_missing or (isinstance(given[key], str) and option.kind is not tuple):
             raise wrong

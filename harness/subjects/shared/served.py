@@ -70,7 +70,7 @@ class Served(ABC):
         """Raise ClusterError when the server has ended by itself. This is a job for the run."""
 
     def require_used(self, slot: str, before_bytes: int = 0) -> None:
-        """Check the link of a slot whose worker must have talked to the server since the link had carried so much.
+        """Check the link of a slot whose worker must have talked to the server since the link had carried this much.
 
         Raises:
             ContractError: the link has carried nothing more, so its faults would hit nothing.

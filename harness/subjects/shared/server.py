@@ -115,25 +115,27 @@ class Server:
 
     def __post_init__(self) -> None:
         if self.command and self.container:
-            raise UsageError("a Server has a command or a container, not both")
+            raise UsageError("a Server takes a command or a container, but not both")
         if not isinstance(self.address, str):
             raise UsageError(f"the server's address is a {type(self.address).__name__}: give a str, {_EXAMPLE}")
         if self.setup and not callable(self.setup):
             words_of(self.setup, "the server's setup")
         if self.init and not (self.command and words_of(self.init, "the server's init")):
-            raise UsageError("init fills the folder of the server's command: give a command, too")
+            raise UsageError("init works only for a server that kingslayer starts: give a command, too")
         if self.system:
             self._check_cluster()
         elif self.nodes != NODES or self.options or self.backend:
-            raise UsageError('only a cluster has nodes, options and a backend: give a system, such as "etcd"')
+            raise UsageError('nodes, options and backend apply only to a cluster: give a system, such as "etcd"')
         else:
             self._check_address()
 
     def _check_cluster(self) -> None:
         if self.address or self.command or self.container:
-            raise UsageError("a server that is a system has no address, command or container: kingslayer starts it")
+            raise UsageError(
+                "a Server with a system cannot have an address, command or container: kingslayer starts it"
+            )
         if not (isinstance(self.system, str) and isinstance(self.options, Mapping)):
-            raise UsageError('the server\'s system is a name, such as "etcd", and its options are a dict')
+            raise UsageError('the server\'s system must be a name such as "etcd", and its options a dict')
         if not (isinstance(self.nodes, int) and 1 <= self.nodes <= NODES_MAX):
             raise UsageError(f"the server cannot have {self.nodes!r} nodes: give a number from 1 to {NODES_MAX}")
         if self.backend not in ("", *LOCAL_BACKENDS):
@@ -153,7 +155,7 @@ class Server:
 
     @property
     def node_names(self) -> list[str]:
-        """The nodes of its cluster; none if it is no cluster."""
+        """The nodes of its cluster; none if it is not a cluster."""
         return [f"n{number + 1}" for number in range(self.nodes)] if self.system else []
 
     def address_with(self, port: int) -> Address:

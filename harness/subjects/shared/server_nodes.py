@@ -51,7 +51,7 @@ class ServerNode:
             return await _connect(self.address)
         except OSError as error:
             why = "its name is not known" if isinstance(error, socket.gaierror) else "start it, or give its command"
-            raise UsageError(f"no server takes connections at {self.address.endpoint}: {why}") from None
+            raise UsageError(f"no server accepts connections at {self.address.endpoint}: {why}") from None
 
     async def signal(self, number: int) -> None:
         """Send a signal to all processes of the server."""
@@ -73,7 +73,9 @@ class ServerNode:
                     with suppress(OSError):
                         return await _connect(self.address, POLL_S)
                     await asyncio.sleep(POLL_S)
-        raise ClusterError(f"the server does not listen at {self.address.endpoint}, {START_S:g} s after its start")
+        raise ClusterError(
+            f"the server is still not listening at {self.address.endpoint}, {START_S:g} s after it started"
+        )
 
     async def _require_alive(self) -> None:
         raise NotImplementedError
@@ -151,7 +153,7 @@ class ContainerNode(ServerNode):
         if number == SIGCONT:
             await self._fault.aclose()
         elif number not in (SIGSTOP, SIGKILL):
-            raise UsageError(f"a container cannot get {Signals(number).name}", "give the server's command")
+            raise UsageError(f"a container cannot be sent {Signals(number).name}", "give the server's command")
         else:
             fault = processes.kill if number == SIGKILL else processes.pause
             await self._fault.enter_async_context(fault([self._container]))
@@ -170,7 +172,7 @@ class ContainerNode(ServerNode):
 
     async def _require_alive(self) -> None:
         if await self.state() == "dead":
-            raise ClusterError(f"the server has ended: see `docker logs {self._container.name}`")
+            raise ClusterError(f"the server has exited: see `docker logs {self._container.name}`")
 
 
 def container_of(server: Server) -> find.Container:
@@ -182,7 +184,7 @@ def container_of(server: Server) -> find.Container:
     """
     found = find.running_now([name_of(server.container)])
     if len(found) > 1:
-        raise UsageError(f"the server is one container: choose from {', '.join(each.name for each in found)}")
+        raise UsageError(f"the server must be a single container: choose from {', '.join(each.name for each in found)}")
     return found[0]
 
 
@@ -223,7 +225,7 @@ async def _init(argv: list[str], server: Server) -> None:
     try:
         await asyncio.wait_for(complete(argv, cwd=server.cwd), START_S)
     except TimeoutError:
-        raise ClusterError(f"the server's init did not end within {START_S:g} s") from None
+        raise ClusterError(f"the server's init did not finish within {START_S:g} s") from None
     except ChildProcessError as error:
         raise ClusterError(f"the server's init {error}") from None
     except OSError as error:
@@ -246,7 +248,7 @@ async def set_up(server: Server, address: Address) -> None:
                 raise ContractError(f"the server's setup was tried for {SETUP_S:g} s, and {failure}")
             await asyncio.sleep(4 * POLL_S)
     except TimeoutError:
-        raise ContractError(f"the server's setup did not end within {START_S:g} s") from None
+        raise ContractError(f"the server's setup did not finish within {START_S:g} s") from None
     finally:
         caller.end()
 

@@ -40,6 +40,6 @@ class Traffic:
         self._silent += self._relays[slot].carried_bytes == marks[slot]
         if self._silent >= SILENT_MIN and 2 * self._silent > self._told:
             raise ContractError(
-                f"the worker {slot} goes round the address that it was given, so faults of connections cannot reach "
+                f"the worker {slot} bypasses the address that it was given, so connection faults cannot reach "
                 "it: if the server sends clients to another address, give that one as server"
             )

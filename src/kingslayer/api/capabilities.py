@@ -138,7 +138,7 @@ class HasUpgrades(Protocol):
 
     Attributes:
         next_version: the one after the system's `version`; empty if that is the newest.
-        may_go_back: whether the makers support the old version on data that the new one has written.
+        may_go_back: whether upstream supports the old version on data that the new one has written.
         upgraded: the names of the nodes on which `start` must start the next version. Faults change it.
     """
 
@@ -161,7 +161,7 @@ class HasUpgrades(Protocol):
 class HasAdministration(Protocol):
     """This system can do some of the actions compact, defragment, snapshot, move-leader, and alarm with disarm.
 
-    The fault lag asks for fill-log, if there is one: so many entries without effect that the log drops all older ones.
+    The fault lag asks for fill-log, if there is one: enough no-op entries that the log drops all older ones.
     """
 
     @property

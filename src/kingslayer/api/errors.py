@@ -24,7 +24,7 @@ from kingslayer.history.causes import Cause, Problem
 from kingslayer.text.printable import one_line, visible
 
 TEXT_CHARS_MAX: Final = 300
-"""So much of the text of an unexpected exception is shown."""
+"""This much of the text of an unexpected exception is shown."""
 
 
 _LINE_CHARS_MAX: Final = 2_000

@@ -161,7 +161,7 @@ class Node(BasicNode, Parts, Protocol):
         """
 
     async def run(self, argv: Sequence[str], *, timeout_s: float = 10.0) -> tuple[int, str]:
-        """Run a short command on the node, with the server's rights.
+        """Run a short command on the node, with the server's privileges.
 
         Returns:
             Its exit code, and its output and errors in one text.

@@ -167,7 +167,7 @@ class Clock(Protocol):
 
 
 class Cpu(Protocol):
-    """The processor time that the server gets."""
+    """The CPU time that the server gets."""
 
     async def throttle(self, period_s: float, share: float) -> None:
         """Stop the server for a share of each period, also after a restart. A share of 0 ends that.
@@ -391,13 +391,13 @@ class FilePoints(Points, Protocol):
 
 
 class FunctionPoints(Points, Protocol):
-    """Points at the entries of a Go server's functions. The empty pattern stands for those that its makers wrote.
+    """Points at the entries of a Go server's functions. The empty pattern stands for the project's own functions.
 
     Visits are seen from `watch` to `disarm`: one to each function, and one more whenever it is armed.
     """
 
     async def count(self, pattern: str) -> int | None:
-        """Return how many functions of the server match a pattern; None if it is no Go program, or dead."""
+        """Return how many functions of the server match a pattern; None if it is not a Go program, or dead."""
 
 
 # --- all parts -------------------------------------------------------------------------------------------------------

@@ -60,4 +60,4 @@ class Link(Protocol):
         """End the trouble, and return how many connections of clients it has hit. What was held back goes on."""
 
     async def probe(self, size: int, after: int = 0) -> Echo:
-        """Send a test request of `size` bytes through the relay, on a new connection, after so many others."""
+        """Send a test request of `size` bytes through the relay, on a new connection, after this many others."""

@@ -223,7 +223,7 @@ def _fully(word: str, offset: int) -> Any:
 
 def _close(stack: list[_Open], word: str, offset: int) -> Any:
     if not stack:
-        raise EdnError(offset, f"{word} closes nothing")
+        raise EdnError(offset, f"{word} has no opening bracket")
     opened = stack.pop()
     if _CLOSING.get(opened.word) != word:
         raise EdnError(offset, f"{word} does not close {opened.word}")

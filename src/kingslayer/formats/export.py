@@ -125,7 +125,7 @@ def _line(op: Op, keyed: bool, absent: Sequence[str]) -> str:
     if op.error is not None:
         fields["error"] = op.error
     if is_too_deep(fields):
-        raise HistoryError(f"event {op.index} cannot be exported: it has {TOO_DEEP}", "no reader of EDN would take it")
+        raise HistoryError(f"event {op.index} cannot be exported: it has {TOO_DEEP}", "no EDN reader would accept it")
     fields |= {name: _with_keywords(fields[name]) for name in ("value", "key", "observed", "error") if name in fields}
     members = (f":{name} {write(value)}" for name, value in fields.items() if name not in absent)
     return f"{{{', '.join(members)}}}\n"

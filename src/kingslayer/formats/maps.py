@@ -83,7 +83,7 @@ class Maps:
         """Add what a map describes.
 
         Raises:
-            HistoryError: it is no map, or a member is missing or wrong.
+            HistoryError: it is not a map, or a member is missing or wrong.
         """
         place = Place(self._path, line)
         if not isinstance(fields, dict):

@@ -37,7 +37,7 @@ def plain_name(written: Any) -> str:
 
 
 def node_name(written: Any) -> str | None:
-    """Return the name of a node, whatever its type in the file; None for a value that is no name."""
+    """Return the name of a node, whatever its type in the file; None for a value that is not a name."""
     name = written.name if isinstance(written, Keyword | Symbol) else written
     return str(name) if type(name) in (str, int) else None
 
@@ -86,7 +86,7 @@ class Renames:
         """
         for old, new in self.pairs:
             if (old, new) not in self.used:
-                kinds = {"member": self.members, "type": self._types, "value": self._values}
+                kinds = {"field": self.members, "type": self._types, "value": self._values}
                 kind = next((kind for kind, names in kinds.items() if names.get(old) == new), "operation")
                 hint = "correct or remove it. The new name says what is renamed: see docs/how-to-import.md"
                 raise UsageError(f'{path}: --rename {old}={new} matches nothing: no {kind} is called "{old}"', hint)

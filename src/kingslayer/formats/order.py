@@ -13,7 +13,7 @@ from kingslayer.history.columns import NEVER
 
 Rows = NDArray[np.int64]
 
-_MANY: Final = 10  # if more than one event in so many has the same time as another one, the result says so
+_MANY: Final = 10  # if more than one event in this many has the same time as another one, the result says so
 _JOINED: Final = "if the file was joined from several logs, each event needs a time"
 
 

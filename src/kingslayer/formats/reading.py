@@ -94,7 +94,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         HistoryError: there is no event, or the file contradicts itself.
     """
     if not len(records):
-        raise HistoryError(f"{records.path}: no operation in it, read as {name}", HINT)
+        raise HistoryError(f"{records.path}: no operation was found when reading it as {name}", HINT)
     remarks: list[str] = []
     order, place = ordered(records, remarks)
     refuse_other_times(records, order)

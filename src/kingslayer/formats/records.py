@@ -100,7 +100,7 @@ class Records:
         values: the distinct values.
         line: returns the line of a row, counted from 1.
         triple: the first row with a cas of the form [key old new], which `value` has as [key [old new]]; -1 if none.
-        initial: how many of the last rows are no events of the file, but stand for initial values.
+        initial: how many of the last rows are not events of the file, but stand for initial values.
         members: returns the further members of a row.
         node: returns the node of a row; None if the event names none.
         has_spans: each operation was one record, with its start and its end.

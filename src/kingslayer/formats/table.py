@@ -101,11 +101,13 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             reason = f"{file.path}: a spreadsheet rounded the {column.member} {cell}, so different numbers look equal"
             raise HistoryError(reason, "check the original file, or import the column into the spreadsheet as text")
         if cell := column.doubtful():
-            reason = f"{file.path}: the {column.member} {cell} may have decimals, or a separator of thousands"
-            raise HistoryError(reason, "save the table without separators of thousands, or with more decimals")
+            reason = (
+                f"{file.path}: the {column.member} {cell} is ambiguous: it has a decimal mark or a thousands separator"
+            )
+            raise HistoryError(reason, "save the table without thousands separators, or with more decimals")
     if both := _two_spellings([column for column in columns if column.member in _VALUES]):
-        reason = f"{file.path}: the values {' and '.join(map(cut, both))} are one number as doubles, but two strings"
-        raise HistoryError(reason, 'spell equal numbers alike, or write a string as JSON: """2.10"""')
+        reason = f"{file.path}: the values {' and '.join(map(cut, both))} are equal as numbers, but differ as strings"
+        raise HistoryError(reason, 'write equal numbers in the same way, or write a string as JSON: """2.10"""')
     return maps.records(), Reading()
 
 

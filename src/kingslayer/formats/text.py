@@ -39,7 +39,7 @@ class Text:
         text = cls(name_of(path), read_utf8(path, HISTORY_BYTES_MAX, HistoryError, _HINT))
         if not _NOT_BLANK.search(text.data):
             hint = "the file is empty: did the run that wrote it start at all?"
-            raise HistoryError(f"{text.path}: no event in it", hint)
+            raise HistoryError(f"{text.path}: the file has no events", hint)
         return text
 
     @cached_property

@@ -284,5 +284,5 @@ def mispaired(source: str, at: int, op: Op, what: str) -> HistoryError:
     """Return the error of an event without a partner."""
     return HistoryError(
         f"{source}: event {op.index} (line {at + 1}): {op.f} of process {op.process} {what}",
-        "was the file edited or joined from two runs? a process has one operation open at a time",
+        "was the file edited or joined from two runs? a process can have only one operation open at a time",
     )

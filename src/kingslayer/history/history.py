@@ -213,7 +213,9 @@ class History:
             message = f"{path}: the last line is half-written and was left out (the run was killed?)"
             warnings.warn(HistoryWarning(message), stacklevel=2)
         if not events:
-            raise HistoryError(f"{path}: no event in it", "the run ended before its first operation; look at its log")
+            raise HistoryError(
+                f"{path}: the file has no events", "the run ended before its first operation; look at its log"
+            )
         return cls(events, str(path), columns)
 
     @cached_property
@@ -345,7 +347,9 @@ class History:
         """
         shown = why or json.dumps(event.value, ensure_ascii=False)[:200]
         message = f"{self.source}: event {event.index}: {event.f} {event.type} has a malformed value: {shown}"
-        return HistoryError(message, "docs/reference-models.md shows the values: is it another model?")
+        return HistoryError(
+            message, "did you choose the right model? docs/reference-models.md shows the values of each"
+        )
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:
         """Whether each fault was verified."""

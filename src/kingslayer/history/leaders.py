@@ -149,7 +149,7 @@ class _Answer(msgspec.Struct):
 
     def __post_init__(self) -> None:
         if (self.id is None) != (self.term is None):
-            raise ValueError("an id and a term belong together")
+            raise ValueError("an id and a term must be given together")
 
 
 def of_clients(history: History) -> list[Sighting]:

@@ -24,7 +24,7 @@ _MALFORMED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _CHUNK_BYTES: Final = 1 << 18  # decode_lines is four times slower on a whole large file at once
 _CHUNK_LINES: Final = 2_000
 _KEPT_LINES: Final = 1 << 19  # about 150 MB of events
-_DECODING: Final = 4  # decoding a single line takes so many times as long as decoding it with all others
+_DECODING: Final = 4  # decoding a single line takes this many times as long as decoding it with all others
 _SPELLED: Final = 16  # if objects and long lists are more than this part of a file, its events will be needed
 _WORDS: Final = {tokens.NULL: None, tokens.FALSE: False, tokens.TRUE: True}
 

@@ -33,7 +33,7 @@ class Blame(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         event: index of one of its events.
-        got: what it saw, as text; empty if that is no single value.
+        got: what it saw, as text; empty if that is not a single value.
         expected: the newest value that the witness shows before it began, as text; empty if there is none.
         why: what is wrong with its answer, as a short sentence; it may be empty.
     """

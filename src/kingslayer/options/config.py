@@ -42,7 +42,11 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     nodes: Annotated[
         int,
         Option(
-            "Number of nodes.", least=1, most=NODES_MAX, by_default="5; 3 if exact; or all --hosts", of_cluster=True
+            "Number of nodes.",
+            least=1,
+            most=NODES_MAX,
+            by_default="5; 3 with --exact; with --hosts, one for each host",
+            of_cluster=True,
         ),
     ] = 5
     workload: Annotated[str, Option("What the clients do. `kingslayer workloads` lists the choices.", "NAME")] = (
@@ -51,8 +55,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     nemesis: Annotated[
         tuple[str, ...],
         Option(
-            "Faults to inject: names such as partition,clock (`kingslayer nemeses` lists them); common, which is "
-            "partition, pause and kill; connections; all; none; a scenario; or a FILE.toml with a schedule.",
+            "Faults to inject, such as partition,clock. `kingslayer nemeses` lists them. You can also give none, "
+            "all, common (partition, pause and kill), connections, the name of a scenario, or a TOML schedule.",
             "FAULTS",
             by_default="common",
             alias="faults",
@@ -64,7 +68,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     concurrency: Annotated[int, Option("Number of clients.", least=1, most=CLIENTS_MAX)] = 20
     rate: Annotated[
         float,
-        Option("Operations per second of all clients together. 0: no limit.", least=0, by_default="500; 100 if exact"),
+        Option(
+            "Operations per second, over all clients. 0 means no limit.", least=0, by_default="500; 100 with --exact"
+        ),
     ] = 500.0
     op_timeout_s: Annotated[
         float,
@@ -99,7 +105,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     exact: Annotated[
         bool,
         Option(
-            "Run in an emulated machine, in which a seed gives the same history each time.",
+            "Run in a slow, deterministic emulator, so that a seed always gives the same history.",
             of_cluster=True,
         ),
     ] = False
@@ -114,11 +120,11 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = ""
     binary: Annotated[
         str,
-        Option("Your own build of the system's server, in place of a release.", "FILE", of_cluster=True, is_path=True),
+        Option("Test this build of the system's server, instead of a release.", "FILE", of_cluster=True, is_path=True),
     ] = ""
     image: Annotated[
         str,
-        Option("An image in your Docker engine with your own build of the system's server.", "NAME", of_cluster=True),
+        Option("Test the build of the system's server that is in this local Docker image.", "NAME", of_cluster=True),
     ] = ""
     upgrade_to: Annotated[
         str,
@@ -135,7 +141,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             "Run the clients in this many separate processes. By default they run inside kingslayer.", least=0, most=99
         ),
     ] = 0
-    schedule: Annotated[str, Option("Inject exactly the faults of this schedule.json.", "FILE")] = ""
+    schedule: Annotated[
+        str, Option("Inject exactly the faults in this file, such as a run's schedule.json.", "FILE")
+    ] = ""
     points: Annotated[
         str,
         Option(
@@ -225,7 +233,7 @@ def pytest_words(values: Mapping[str, Any]) -> list[str]:
 
 
 def families(nemesis: str | Sequence[str]) -> tuple[str, ...]:
-    """Return the families of faults in "partition,kill" or in a sequence of names. "none" is no family."""
+    """Return the families of faults in "partition,kill" or in a sequence of names. "none" is not a family."""
     return split_names(nemesis)
 
 

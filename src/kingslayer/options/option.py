@@ -124,9 +124,9 @@ class Option:
             UsageError: it is not.
         """
         if self.choices and value not in self.choices:
-            raise UsageError(f"{name}={value} is not possible", f"choose one of {', '.join(self.choices)}")
+            raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(self.choices)}")
         if self.is_positive and not 0 < value < math.inf:
-            raise UsageError(f"{name}={self.texts(value)[0]} is not possible", "give a number above 0")
+            raise UsageError(f"{name}={self.texts(value)[0]} is not valid", "give a number above 0")
         if self.least is not None and not value >= self.least:
             raise UsageError(f"{name}={self.texts(value)[0]} is too small", f"give {self.least:g} or more")
         if self.most is not None and value > self.most:
@@ -202,7 +202,7 @@ def duration_s(text: str) -> float:
 
 
 def split_names(names: str | Sequence[str]) -> tuple[str, ...]:
-    """Return the names in "partition, kill" or in a sequence, each once. "none" is no name."""
+    """Return the names in "partition, kill" or in a sequence, each once. "none" is not a name."""
     parts = names.split(",") if isinstance(names, str) else names
     return tuple(dict.fromkeys(name for name in map(str.strip, parts) if name and name != "none"))
 

@@ -16,7 +16,7 @@ from kingslayer.coordinator.raft.members import Configuration
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""
 PAST: Final = 5
-"""So many of the last states are remembered."""
+"""This many of the last states are remembered."""
 
 
 class _Past(Machine):

@@ -16,7 +16,7 @@ from kingslayer.coordinator.node.requests import canonical
 MISHAP: Final = 0.05
 """How often a transaction goes wrong."""
 PAST: Final = 5
-"""So many of the last transactions can be overlooked."""
+"""This many of the last transactions can be overlooked."""
 
 Parts = Sequence[tuple[str, str, str]]
 
