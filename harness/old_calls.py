@@ -1,4 +1,4 @@
-"""Calls of the release b1d8bbb, done with today's code. Only the tables in kingslayer.compat.old_names lead here."""
+"""Calls of the first 0.1.0, done with today's code. Only the tables in kingslayer.compat.old_names lead here."""
 
 from __future__ import annotations
 

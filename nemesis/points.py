@@ -125,7 +125,7 @@ async def administer(cluster: Cluster, name: str, action: str) -> None:
 
 
 class Stage(NamedTuple):
-    """What is armed until a share of the wait is over. See parts.Points.arm."""
+    """One phase of the wait: the armed sites, and the fraction of the timeout at which it ends. See Points.arm."""
 
     until: float
     nth: int = 1

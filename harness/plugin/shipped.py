@@ -1,4 +1,4 @@
-"""The runs of the shipped suite. It is a newcomer's first session, so it is dense, and fails only for news."""
+"""The runs of the built-in suite. They inject faults often, and published findings are expected failures."""
 
 from __future__ import annotations
 

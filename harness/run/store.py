@@ -37,7 +37,7 @@ DATA: Final = "data"
 LOG_BYTES: Final = 8 << 20
 """A run keeps this much of the end of each log."""
 DATA_BYTES: Final = 64 << 20
-"""An invalid run keeps this much of each node's files, before compression. A hole at a file's end does not count."""
+"""An invalid run keeps this much of each node's files, before compression. A trailing hole does not count."""
 
 
 T = TypeVar("T")
@@ -155,7 +155,7 @@ class RunFolder:
             history = History.decode(data + self._missing_end(data), path)
         if later := self._later_release():
             message = (
-                f"the run was written by kingslayer {later}, a newer release. What {VERSION} does not know is ignored"
+                f"the run is newer than this kingslayer: {later} wrote it. What {VERSION} does not know is ignored"
             )
             warnings.warn(HistoryWarning(message), stacklevel=2)
         return history
@@ -211,14 +211,14 @@ class RunFolder:
         except HistoryError as error:
             if not later:
                 raise
-            message = f"the run was written by kingslayer {later}, which is newer than this release, {VERSION}"
+            message = f"the run is newer than this kingslayer: {later} wrote it, and this is {VERSION}"
             raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
 
     def _missing_end(self, history: bytes) -> bytes:
-        """Return the event `end` for a finished run of the release b1d8bbb, which wrote none; else nothing."""
+        """Return the event `end` for a finished run of the first 0.1.0, which wrote none; else nothing."""
         head = self._head()
-        is_of_b1d8bbb = "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
-        if not (is_of_b1d8bbb and (self.path / VERDICT).exists() and history.endswith(b"}\n")):
+        is_of_first = "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
+        if not (is_of_first and (self.path / VERDICT).exists() and history.endswith(b"}\n")):
             return b""
         try:
             last = msgspec.json.decode(history[history.rfind(b"\n", 0, -1) + 1 :], type=Op)

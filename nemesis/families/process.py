@@ -244,7 +244,7 @@ class Process:
 
 FAMILY = Family(
     name="process",
-    summary="signals servers, slows them down, or limits their memory: stop, signal, burst, slow, restarts, memory",
+    summary="signals, slows or starves servers: stop, signal, burst, slow, restarts, memory",
     params=ProcessParams,
     choose=choose,
     build=Process,

@@ -34,7 +34,7 @@ def decode(name: str, value: Any, kind: type[T]) -> T:
     for part in (value, *value.values()) if isinstance(value, dict) and not _is_struct(kind) else (value,):
         version = part.get("version") if isinstance(part, dict) else None
         if type(version) is int and version > FORMAT:
-            what = f"{name} is from a newer kingslayer: it has format {version}, and this one reads format {FORMAT}"
+            what = f"{name} is newer than this kingslayer: it has format {version}, and this one reads format {FORMAT}"
             raise NewerError(what, "upgrade kingslayer on this machine")
     try:
         return msgspec.convert(value, kind)

@@ -326,7 +326,7 @@ def test_each_repository_finds_its_own_team(shell: Shell) -> None:
             f"cd {name}\n\nexec kingslayer team serve --address {ip} --port {port} --data ../{name}.d", f"{name}.log"
         )
         reached(partial(says, shell, f"{name}.log", "Ctrl-C ends it"))
-    assert "runs already" in shell.run("serve", "--data", "a.d", "--port", "7430").err
+    assert "already running" in shell.run("serve", "--data", "a.d", "--port", "7430").err
     run(".", "git init -q c")
     run("c", "kingslayer team init")
     assert [run(place, f"kingslayer team add {place}") for place in "abc"] == ["T-1\n"] * 3
@@ -395,7 +395,7 @@ def test_nodes_that_are_lost_for_good(team: Shell) -> None:
     node.wait(PATIENCE_S)
     team.serve("--data", "7410", "--alone")
     assert team.run("export", "backup").code == 0
-    assert "exists already" in team.run("export", "backup").err
+    assert "already exists" in team.run("export", "backup").err
     assert team.run("export", "backup", "--force").code == 0
     assert team.run("import", "backup", "--project", "copy").out == "Imported 1 task\n"
     team.close()

@@ -140,7 +140,7 @@ def test_what_cannot_be_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     for programme, clocks in (([], ["realtime"]), ([(1, 1, 0)], []), ([(1, 1, 0)], ["tai"])):
         with pytest.raises(Refused, match=r"steps.*realtime, monotonic"):
             clock.do_skew(programme, clocks)
-    with pytest.raises(Refused, match="its drift is"):
+    with pytest.raises(Refused, match="drift from"):
         clock.do_skew([(1, 0, -1)], ["realtime"])
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
     with pytest.raises(Refused, match=r"x86_64.*node .*riscv64"):

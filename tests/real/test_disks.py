@@ -172,7 +172,7 @@ async def every_damage(_: Backend, nodes: Nodes) -> None:
         await node.files.damage("flip", files, 0.5)
     await node.run(["python3", "-c", FILES_SCRIPT])
     await node.start(["sleep", "600"])
-    with pytest.raises(ClusterError, match="the server runs"):
+    with pytest.raises(ClusterError, match="the server is running"):
         await node.files.damage("flip", files, 0.5)
     await node.wipe()
     await node.run(["python3", "-c", FILES_SCRIPT])
@@ -187,7 +187,7 @@ async def every_damage(_: Backend, nodes: Nodes) -> None:
     assert changed.sha256[0] != changed.sha256[1]
     assert await node.read("wal/2.wal") == data
     assert (await node.run(["ls", "wal"]))[1].split() == ["1.wal", "2.wal"]
-    with pytest.raises(ClusterError, match="old copies"):
+    with pytest.raises(ClusterError, match="no earlier copy"):
         await node.files.damage("old", files, 0)
     cut = await node.files.damage("truncate", files, 0.5)
     assert (cut.at, len(await node.read(cut.file))) == (500, 500)

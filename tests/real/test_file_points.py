@@ -274,5 +274,5 @@ def test_a_pattern_that_fits_no_site_is_named_before_the_clients_begin(tmp_path:
     words = "run coordinator --nodes 1 --backend netns --rate 50 --time-limit 4 --nemesis crash-point --points nothing"
     done = subprocess.run([COMMAND, *words.split()], cwd=tmp_path, capture_output=True, text=True)
     before = done.stderr.partition("running ")[0]
-    assert (done.returncode, gives(before, "no site", "'nothing'"), "of data/log" in before) == (4, True, True)
+    assert (done.returncode, gives(before, "no failpoint", "'nothing'"), "of data/log" in before) == (4, True, True)
     assert gives(done.stderr, "sites", "--points")

@@ -127,7 +127,7 @@ class Memory:
 
 
 def in_memory(system: str, node: Node) -> MemoryNode:
-    """Return `node`, which must belong to the backend `memory`.
+    """Return `node`, which must be an object of this process, on the backend `simulated`.
 
     Raises:
         UsageError: it belongs to another one.

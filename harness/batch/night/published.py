@@ -14,7 +14,7 @@ from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
 
 _CRASHES: Final = ("server crashed", "restart loop", "panic")
-"""Only an entry that names them explains these."""
+"""An anomaly of these kinds matches a known finding only if the entry lists its kind."""
 
 
 class Published(Signature, frozen=True, kw_only=True):

@@ -74,7 +74,7 @@ FIRST_BEHAVIOURS: Final = (
     "await newcomer",
     "longest",
 )
-"""Those of the first holders, so that a short run has each. "await newcomer" holds on until a late worker has asked."""
+"""Behaviour of the first holders, so that short runs cover each case. "await newcomer" waits for a late worker."""
 
 
 def newcomers(slots: Sequence[str]) -> list[str]:

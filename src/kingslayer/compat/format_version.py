@@ -51,7 +51,7 @@ def unstamped(content: Any, name: object) -> Any:
         return content
     if found > FORMAT:
         what = f"it has format {found}, and kingslayer {VERSION} reads format {FORMAT}"
-        raise HistoryError(f"{name} was written by a newer release of kingslayer: {what}", UPGRADE)
+        raise HistoryError(f"{name} is newer than this kingslayer: {what}", UPGRADE)
     return {key: value for key, value in content.items() if key != "format"}
 
 

@@ -3,7 +3,7 @@
 An old module is the very object of today's module, so there is never a second copy of a class. An old package is an
 empty stand-in that passes its attributes on: with today's `__path__`, Python would load its files under the old name.
 
-The six packages of b1d8bbb, such as `checkers`, can be imported before kingslayer is: see START_UP in setup.py.
+The first 0.1.0's six packages, such as `checkers`, can be imported before kingslayer is: see START_UP in setup.py.
 """
 
 from __future__ import annotations

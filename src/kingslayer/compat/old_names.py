@@ -21,7 +21,7 @@ class Adapted(NamedTuple):
 
 
 MODULES = {
-    # b1d8bbb had six packages. A package of the user with one of these names always comes first.
+    # The first 0.1.0 had six packages. A package of the user with one of these names always comes first.
     "checkers": "kingslayer.checkers",
     "checkers.append": "kingslayer.checkers.objects.append",
     "checkers.claims": "kingslayer.checkers.tasks.checker",
@@ -109,7 +109,7 @@ MODULES = {
     "nemesis.schedule": "kingslayer.nemesis.schedule.file",
     "reports": "kingslayer.reports",
     "workloads": "kingslayer.workloads",
-    # c82282b
+    # the second 0.1.0
     "kingslayer.checkers.functions.delivery": "kingslayer.checkers.tasks.delivery",
     "kingslayer.checkers.functions.holders": "kingslayer.checkers.locks.holders",
     "kingslayer.checkers.maelstrom.answers": "kingslayer.checkers.objects.answers",
@@ -160,7 +160,7 @@ MODULES = {
     "kingslayer.harness.watchdog": "kingslayer.harness.signals.watchdog",
     "kingslayer.harness.worker": "kingslayer.harness.run.worker",
     "kingslayer.visible": "kingslayer.printable",
-    # 3372335
+    # 0.2.0
     "kingslayer.harness.batch.hunt.hints": "kingslayer.api.system_info",
     "kingslayer.harness.batch.hunt.mixes": "kingslayer.harness.batch.hunt.swarm",
     "kingslayer.harness.batch.hunt.styles": "kingslayer.harness.batch.hunt.swarm",
@@ -296,7 +296,7 @@ GROWN = {
 """Modules that became packages, and the module in each that has the old content. They give no warning."""
 
 NAMES: dict[str, str | Adapted] = {
-    # b1d8bbb
+    # the first 0.1.0
     "kingslayer:Probe": Adapted("kingslayer.api.parts:Arrivals", "Probe"),
     "kingslayer:linearizable": Adapted("kingslayer:checker_for", "linearizable"),
     "kingslayer.checkers:NEAR_LINEAR": Adapted("kingslayer:checker_for", "NEAR_LINEAR"),
@@ -333,11 +333,11 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.api.nodes:Node.try_disk": Adapted("kingslayer.api.nodes:Node.disk.test_write", "try_disk"),
     "kingslayer.api.nodes:Node.unskew": "kingslayer.api.nodes:Node.clock.restore",
     "kingslayer.api.protocols:Probe": Adapted("kingslayer.api.parts:Arrivals", "Probe"),
-    # c82282b
+    # the second 0.1.0
     "kingslayer.options.config:MAELSTROM": "kingslayer.harness.subjects.maelstrom.options:SYSTEM",
     "kingslayer.checkers.transactions.long_fork:Bank": "kingslayer.checkers.transactions.bank:Bank",
     "kingslayer.harness.subjects.cluster:Cluster": "kingslayer.harness.subjects.cluster.cluster:Cluster",
-    # 3372335
+    # 0.2.0
     "kingslayer.options.config:RunConfig.is_of_library": Adapted("kingslayer:RunConfig.subject", "IS_OF_LIBRARY"),
     "kingslayer.api.errors:is_mistake": "kingslayer.history.unexpected:names_a_mistake",
 }
@@ -347,7 +347,7 @@ If the module on the left still exists, its last line is `forwarding.restore(__n
 """
 
 ARGUMENTS = {
-    # b1d8bbb
+    # the first 0.1.0
     "kingslayer.checkers.models.model:Model.__init__": Adapted("it without by_columns", "by_columns"),
     "kingslayer.harness.subjects.cluster.standing:StandingCluster.__init__": Adapted(
         "parts instead of rights", "rights"

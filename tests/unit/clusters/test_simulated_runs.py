@@ -58,7 +58,7 @@ def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
     found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == 1, found.stderr
     assert "INVALID" in found.stdout
-    assert "other anomalies" not in found.stderr
+    assert "different anomalies" not in found.stderr
     refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
     assert refused.returncode == 2
     assert "add --backend simulated" in refused.stderr
@@ -99,7 +99,7 @@ def test_a_mistake_in_every_run_ends_a_search_soon(tmp_path: Path) -> None:
     ("repeated", "code", "facts"),
     [
         ({}, 4, ["seed 1", "valid"]),
-        ({"bug": "stale-reads", "seed": 7}, 1, ["seed 1", "other anomalies"]),
+        ({"bug": "stale-reads", "seed": 7}, 1, ["seed 1", "different anomalies"]),
     ],
 )
 def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, facts, tmp_path: Path) -> None:

@@ -82,7 +82,7 @@ def test_a_node_that_does_not_recover_makes_the_run_an_error(tmp_path: Path, mon
     result = memory_runs.run_one(memory_runs.config(nemesis=("pause",)), tmp_path, backend=MemoryBackend("0"))
     assert result.summary.verdict == "error"
     assert gives(result.summary.error, "n2", "rules: has -j DROP")
-    assert gives(" ".join(explain(result.summary, result.history)), "n2", "not return")
+    assert gives(" ".join(explain(result.summary, result.history)), "n2", "traces")
 
 
 class Scripted(Memory):

@@ -53,7 +53,7 @@ def test_a_shape_becomes_steps_for_the_nodes(params: dict[str, Any], steps: list
 @pytest.mark.parametrize(
     ("params", "facts"),
     [
-        ({"shape": "offset"}, ["offset_ms", 0]),
+        ({"shape": "offset"}, ["offset_ms", "non-zero"]),
         ({"shape": "offset", "offset_ms": 5, "rate": 0.1}, []),
         ({"shape": "strobe", "offset_ms": 5}, ["offset_ms", "period_s"]),
         ({"shape": "strobe", "offset_ms": 5, "period_s": 0.001}, ["period_s"]),

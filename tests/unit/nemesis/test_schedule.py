@@ -72,7 +72,7 @@ def aimed(**changes: Any) -> dict[str, Any]:
         ([step(params={"target": "one", "nodes": ["moment"]})], []),
         ([step(kind="partition", params={"shape": "bridge", "order": ["n1", "n2"]})], ["bridge"]),
         ([step(kind="partition", params={"shape": "one", "order": ["n1", "n1"]})], []),
-        ([aimed(moment="full moon")], ["moment", "full moon"]),
+        ([aimed(moment="full moon")], ["event", "full moon"]),
         ([aimed(pattern="x")], ["became leader", "x"]),
         ([aimed(moment="log line")], ["log line"]),
         ([aimed(moment="log line", pattern="(")], []),
@@ -118,7 +118,7 @@ def test_what_meets_is_refused(tmp_path: Path, other: dict[str, Any], common: st
         return
     with wording.raises(UsageError, "fault 1", "fault 0", "pause") as caught:
         load(path, NODES)
-    assert caught.value.hint.startswith(f"both hold {common},")
+    assert caught.value.hint.startswith(f"both change {common},")
 
 
 def test_links_are_held_as_a_whole(tmp_path: Path, wording) -> None:

@@ -138,11 +138,11 @@ def test_a_backup_moves_a_team(wording):
         await team.propose("k", 1)
         backup = await team.export()
         for wrong, fact in [
-            (backup[: backup.rindex(b'{"lines')], "complete"),
+            (backup[: backup.rindex(b'{"lines')], "incomplete"),
             (backup[:-5], "JSON"),
             (b"{}", "backup"),
             (backup.replace(b'"version":1', b'"version":2', 1), "newer"),
-            (backup.replace(b'"after":["T-1"]', b'"after":["T-3"]'), "circle"),
+            (backup.replace(b'"after":["T-1"]', b'"after":["T-3"]'), "cycle"),
         ]:
             with wording.raises(UsageError, fact):
                 await other.restore(wrong)
