@@ -61,7 +61,8 @@ def shows(printed: str, sample: str, *, any_numbers: bool = False) -> bool:
 
 def prepare(page: Path, folder: Path) -> None:
     """Put into a folder what the reader of a page has."""
-    (folder / "examples").symlink_to(ROOT / "examples")
+    if any("examples/" in command for command, _ in samples(page)):  # pytest would collect them
+        (folder / "examples").symlink_to(ROOT / "examples")
     for name, language in FILES.get(page.name, {}).items():
         (folder / name).write_text(blocks(page, language)[0])
     for version in re.findall(r"\$ install -D etcd-([\d.]+)/etcd", page.read_text()):
