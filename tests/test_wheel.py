@@ -13,20 +13,11 @@ from typing import NamedTuple
 
 import pytest
 
-from kingslayer.nemesis import scenarios
-from tests.source import FOLDERS, ROOT, module_name, product_files
+from tests.source import FOLDERS, KERNEL, ROOT
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow
 
-PACKAGES = "kingslayer/clusters/packages"
-DATA = {
-    "kingslayer/py.typed",
-    "kingslayer/__init__.pyi",
-    f"{PACKAGES}/SHA256SUMS",
-    f"{PACKAGES}/image/Dockerfile",
-    f"{PACKAGES}/image/unpacked.Dockerfile",
-}
 BUILD_FILES = {"LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "pyproject.toml", "setup.cfg", "setup.py"}
 
 
@@ -55,23 +46,10 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Built:
 
 
 def package_files() -> set[str]:
-    """Return the files of the package as they are installed: code, types, and data."""
-    code = {
-        module_name(path).replace(".", "/") + ("/__init__.py" if path.name == "__init__.py" else ".py")
-        for path in product_files()
-    }
-    templates = {f"kingslayer/reports/templates/{path.name}" for path in (ROOT / "reports/templates").iterdir()}
-    kernels = {str(path.relative_to(ROOT / "src")) for path in (ROOT / "src").glob("kingslayer/_kernels/*.pxd")}
-    kernels |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("*/_kernels/*.pxd")}
-    templates |= {f"kingslayer/{path.relative_to(ROOT)}" for path in ROOT.glob("harness/new_*/*")}
-    return (
-        code
-        | {"kingslayer/reports/kinds.toml", "kingslayer/harness/batch/night/published.toml"}
-        | {f"kingslayer/nemesis/scenarios/{name}.toml" for name in scenarios.FILES}
-        | DATA
-        | templates
-        | kernels
-    )
+    """Return the names under which the files of the package's folders are installed: code, types, and data."""
+    argv = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "--", KERNEL, *FOLDERS]
+    names = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
+    return {f"kingslayer/{name.removeprefix(f'{KERNEL}/')}" for name in names if (ROOT / name).is_file()}
 
 
 def test_the_wheel_holds_one_package(built: Built) -> None:
