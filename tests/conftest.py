@@ -6,9 +6,11 @@ Plain `pytest` runs the gate, and `pytest --soak` the rest. `--hypothesis-profil
 from __future__ import annotations
 
 import functools
+import gc
 import os
 import signal
 import threading
+from collections.abc import Generator
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -51,6 +53,17 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("soak")
     if SESSION not in os.environ:  # otherwise this is a worker of xdist, or a part of `make test`
         config.pluginmanager.register(SameHost(), "same host")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Spare the garbage collector the modules and the tests: they live as long as the process."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

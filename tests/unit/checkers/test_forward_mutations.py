@@ -14,7 +14,7 @@ from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.intervals import split
 from tests.unit.checkers.test_forward_against_oracle import OBJECTS, REGISTERS, Case, agree, case_of, narrow
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.soak  # like `make mutants`, it tests the tests
 
 _LAYERS = ("configs", "steps", "frontier", "moves", "forward")
 NAMES = [*REGISTERS, *OBJECTS]
