@@ -130,7 +130,7 @@ def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) ->
     """It is verified without /proc."""
     faults = "--time-limit 6 --rate 20 --nemesis pause --nemesis-interval 1 --seed 510595"
     ((code, said),) = commands("macos", tmp_path, ECHO % faults)
-    assert code in (0, 3), said  # unknown, if `ps` stalls the harness on a busy machine
+    assert code == 0, said
     assert gives(said, "pause", "all", "verified")
 
 

@@ -52,11 +52,11 @@ class ProgramNode:
         """Send a signal to the program and its children."""
         if number == signal.SIGKILL:
             self._network.disconnect(self.ip)
-        self._group.processes.signal(self.ip, number)
+        await self._group.processes.signal(self.ip, number)
 
     async def state(self) -> str:
         """Return running, paused or dead."""
-        return self._group.processes.state(self.ip)
+        return await self._group.processes.state(self.ip)
 
     async def cut(self, sources: Sequence[str]) -> None:
         """Drop the messages from these nodes, and from no others."""

@@ -247,16 +247,16 @@ class Processes:
             hint = hint if error.errno in (errno.ENOENT, errno.ENOEXEC) else ""
             raise UsageError(f"--bin {options.bin} does not start: {error.strerror}", hint) from None
 
-    def signal(self, name: str, number: int) -> None:
+    async def signal(self, name: str, number: int) -> None:
         """Send a signal to a node and its children. If the node ends of it, that is not a failure."""
         if number == signal.SIGKILL:
             self._nodes[name].release()
         self._nodes[name].may_end |= number not in (signal.SIGSTOP, signal.SIGCONT)
-        self._commands[name].signal(number)
+        await asyncio.to_thread(self._commands[name].signal, number)
 
-    def state(self, name: str) -> str:
-        """Return running, paused or dead."""
-        return self._commands[name].state()
+    async def state(self, name: str) -> str:
+        """Return running, paused or dead. Like `signal`, it runs `ps` on macOS, which must not stall the network."""
+        return await asyncio.to_thread(self._commands[name].state)
 
     async def _end(self, name: str) -> None:
         """Kill what is left of a node, and close its pipes."""
