@@ -20,9 +20,10 @@ WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
 """The bounds of the rate that a smaller case must keep."""
 RUNS_MAX: Final = 8
-"""So many runs decide on a smaller case."""
+"""At most this many runs decide on a smaller case."""
 FINAL_RUNS: Final = 10
-"""So many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
+"""This many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
+_THIN: Final = "; the anomaly appears, but a fixed system might not get a verdict in such a run"
 
 
 class Tally(NamedTuple):
@@ -196,7 +197,7 @@ class Shrinker:
             verdicts = [(each, self._is_good(each.case)) for each in changes]
             for words, case in (each for each, is_good in verdicts if is_good is False):
                 self.dropped[words] = case
-                self._tell(f"dropped: {words}")
+                self._tell(f"dropped: {words}{_THIN * self.tally(case).is_thin}")
             for words, case in [each for each, is_good in verdicts if is_good][:1]:
                 self.kept.append(case)
                 self._note_rate()

@@ -29,13 +29,15 @@ from kingslayer.history.history import History
 from kingslayer.history.onset import Onset, onset
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from kingslayer.options.limits import cut
 
+WHY_CHARS_MAX: Final = 80
 OK_MIN: Final = 50
-"""A case keeps so many successful operations. With the fix, a smaller run might have too few for a verdict."""
+"""A case keeps this many successful operations. With the fix, a smaller run might have too few for a verdict."""
 
 
 class Goal(NamedTuple):
-    """What a run must show: this anomaly, beside so many successful operations."""
+    """What a run must show: this anomaly, beside at least `ok_min` successful operations."""
 
     identity: Identity
     ok_min: int
@@ -47,7 +49,7 @@ class Goal(NamedTuple):
 
 
 class Budget(NamedTuple):
-    """So many seconds from a value of `time.monotonic` on."""
+    """A length of time that begins at a value of `time.monotonic`."""
 
     start_s: float
     seconds: float
@@ -62,7 +64,7 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
     """Return what one run of a case has shown.
 
     Many checkers report only the first anomaly of a key or a node, and some anomalies end the cluster. So the episodes
-    after the last one with the anomaly are no misses, and do not count.
+    after the last one with the anomaly do not count as misses.
     """
     summary = outcome.summary
     if summary.verdict not in ("valid", "invalid") or not summary.store:
@@ -136,7 +138,8 @@ class PoolTrials:
             tally = self._read(case, outcome)
             if tally.runs.hits or not self._pool.is_stopped:
                 self.done = self.done.plus(tally)
-                self._tell(f"{self.done.total:>4}  {_result(tally, outcome.summary):<9} {case}")
+                result, others = _result(tally, outcome.summary), _others(tally, outcome.summary)
+                self._tell(f"{self.done.total:>4}  {result:<9} {case}{others}")
                 yield case, tally
             if self.done.failures == self.done.total == GIVE_UP_AFTER:
                 why = outcome.summary.error or "; ".join(outcome.summary.reasons)
@@ -176,6 +179,15 @@ def _result(tally: Tally, summary: Summary) -> str:
     if tally.failures:
         return "error" if summary.verdict == "invalid" else summary.verdict
     return "other" if summary.anomalies and not tally.runs.hits else str(tally.tries)
+
+
+def _others(tally: Tally, summary: Summary) -> str:
+    """Return the end of a run's line: what it showed in place of the anomaly."""
+    if tally.runs.hits:
+        return ""
+    kinds = ", ".join(dict.fromkeys(each.kind for each in summary.anomalies))
+    why = kinds or (summary.error or "; ".join(summary.reasons)).partition("\n")[0]
+    return f" ({cut(why, WHY_CHARS_MAX)})" if why else ""
 
 
 def check_possible(config: RunConfig, place: Place) -> None:
