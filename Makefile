@@ -70,7 +70,7 @@ quick: fetch  ## the tests of `make local` without the mark `slow`
 slow: fetch
 	$(PYTEST) $(LOCAL) -m slow
 
-soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: each so often)
+soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
 	$(PYTEST) $(CLUSTERS) --soak --rounds $(or $(ROUNDS),1) --timeout 900 $(TESTS)
 
 # Earlier names.

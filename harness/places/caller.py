@@ -104,7 +104,7 @@ class SandboxedRun(Run):
     def _write(self, piece: Piece) -> None:
         name = PurePosixPath(piece.name)
         if name.is_absolute() or ".." in name.parts:
-            raise InternalError(f"the sandbox has sent {piece.name!r}, which is no file of a run")
+            raise InternalError(f"the sandbox has sent {piece.name!r}, which is not a file of a run")
         if piece.offset:
             self.folder.append(piece.name, piece.data)
         else:

@@ -15,10 +15,12 @@ import pytest
 from kingslayer.clusters.packages import images
 from kingslayer.clusters.systems.etcd import Etcd
 from tests import platforms
+from tests.pages.test_samples import shows
 from tests.real import second_engine
 from tests.real.judged import COMMAND, judged, latest, under
 from tests.real.waiting import until_now
 from tests.real.web_containers import docker
+from tests.source import ROOT
 from tests.wording import gives
 
 pytestmark = [
@@ -113,6 +115,13 @@ def test_a_run_gets_its_verdict_by_itself(tmp_path: Path) -> None:
     assert "active: partition" in after
     assert set(latest(tmp_path).logs()) == {"n1", "n2", "n3"}
     assert (tmp_path / "store/latest/report.html").is_file()
+
+
+def test_the_guide(tmp_path: Path) -> None:
+    """The command of docs/how-to-docker-desktop.md prints what the page shows."""
+    guide = (ROOT / "docs/how-to-docker-desktop.md").read_text()
+    done = kingslayer(tmp_path, *guide.split("\n    kingslayer ")[1].splitlines()[0].split())
+    assert shows(done.stderr + done.stdout, guide.split("```text\n")[1].split("```")[0]), done
 
 
 @pytest.mark.usefixtures("on_a_mac")

@@ -40,7 +40,7 @@ NONE: Final = "none"
 DRAWS_MAX: Final = 100
 NODES_WITH_PEERS: Final = 3
 INTERVALS_MIN: Final = 5
-"""A time limit of the user's has room for so many faults."""
+"""A time limit that the user gives has room for at least this many faults."""
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -197,7 +197,7 @@ class Chooser:
 
         Args:
             first_seed: of the hunt.
-            number: of the run, from 0. Its seed is so much greater.
+            number: of the run, from 0. Its seed is `first_seed` plus this number.
             folder: gets the file of its faults, if it needs one.
 
         Raises:

@@ -21,7 +21,7 @@ BUSY_HIGH: Final = 0.92
 JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
-"""After a stall, no job is added for so long."""
+"""After a stall, no job is added for this long."""
 _STAT: Final = Path("/proc/stat")
 _CGROUP: Final = Path("/sys/fs/cgroup")
 
@@ -46,7 +46,7 @@ def cpus() -> int:
 
 
 def _quota() -> int:
-    with suppress(OSError, ValueError):  # "max" is no number
+    with suppress(OSError, ValueError):  # "max" is not a number
         allowed_us, period_us = (_CGROUP / "cpu.max").read_text().split()
         return math.ceil(int(allowed_us) / int(period_us))
     return 0

@@ -39,7 +39,7 @@ SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
 """Each group of findings gets that share of the time for shrinking, all of them together at most half."""
 FIRST_S_MIN: Final = 5.0
-"""The first group gets so long even if the time is over. That is enough to begin a run, and so to write a test."""
+"""The first group gets this long even if the time is over. That is enough to begin a run, and so to write a test."""
 LATER_S_MIN: Final = 1.0
 TRIED: Final = "tried.json"
 WHY_CHARS_MAX: Final = 200
@@ -161,7 +161,7 @@ class _Hunting:
 
 
 def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
-    """A shrinking that ran out of time leaves faults that do not matter. So a tried identity is no further finding."""
+    """A shrinking that ran out of time leaves faults that do not matter. So a tried identity is not reported again."""
     return [
         Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
         for each in left

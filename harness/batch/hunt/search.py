@@ -34,7 +34,7 @@ def search(
 
     No run begins after `is_over` has said so, unless the journal is still empty and no run is going on.
     The folders of runs that are valid or only missed their faults are removed: an hour would fill the disk.
-    A run that only shows a family to be impossible is no result: `tell` gets the reason.
+    A run that only shows a family to be impossible does not count as a result: `tell` gets the reason.
     `stalled` is called for each run that had a stall.
 
     Raises:

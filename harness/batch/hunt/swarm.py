@@ -40,7 +40,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     Attributes:
         bugs: the published bugs that it was written for.
-        faults, workloads: it has only these, and a family has so many turns in a round. Empty allows all.
+        faults, workloads: it has only these, and a family has the given number of turns in a round. Empty allows all.
         families: how many a run has.
         overlap: how many faults may be active at once.
         waits: each fault waits for a settled cluster, and is left out if that takes too long.

@@ -17,7 +17,7 @@ from kingslayer.reports.words import amount, listed
 from kingslayer.text.short_forms import plain
 
 FIRST_S: Final = 2.0
-"""The clients work for so long before the first episode."""
+"""The clients work for this long before the first episode."""
 REST_S: Final = 2.0
 """The usual time between two episodes, in which the cluster settles."""
 RUN_S: Final = 16.0
@@ -72,7 +72,7 @@ class Case(NamedTuple):
         return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
 
     def times(self, episodes: int) -> Case:
-        """Return it with the time limit for so many episodes."""
+        """Return it with the time limit for this many episodes."""
         return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:

@@ -20,7 +20,7 @@ from kingslayer.options.config import CLUSTER, RunConfig, Step
 from kingslayer.reports.words import amount
 
 QUIET_S: Final = 3.0
-"""So much of the time before, between and after faults stays when a run gets shorter."""
+"""This much of the time before, between and after faults stays when a run gets shorter."""
 SECONDS_MIN: Final = 2.0
 RATE_MAX: Final = 1000.0
 """More operations in a second would overload a small machine."""

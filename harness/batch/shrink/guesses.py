@@ -19,9 +19,9 @@ from kingslayer.options.config import Step
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
-"""A fault waits for its moment from so long before the time at which it came in the failed run, to so long after."""
+"""A fault waits for its moment for this long before and after the time at which it came in the failed run."""
 RECENT: Final = 6
-"""If one to three faults do not suffice, so many are tried."""
+"""If one to three faults do not suffice, this many are tried."""
 
 
 def guesses(failed: Case, history: History, began: Onset) -> list[Case]:

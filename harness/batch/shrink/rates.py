@@ -6,9 +6,9 @@ import math
 from typing import Final, NamedTuple
 
 ODDS: Final = 9
-"""A candidate is kept or dropped when the odds for that are so high."""
+"""A candidate is kept or dropped when the odds for that are this high."""
 WORSE: Final = 3.5
-"""A candidate is bad if its rate is so many times lower than the wanted one."""
+"""A candidate is bad if its rate is this many times lower than the wanted one."""
 
 
 class Rate(NamedTuple):

@@ -26,7 +26,7 @@ from kingslayer.text.quoting import command_line, python_docstring, python_liter
 WIDTH: Final = 110
 _SCHEDULE: Final = 'schedule=Path(__file__).with_suffix(".toml")'
 _SET_APART: Final = ("workload", "nemesis", "interval", "schedule")
-"""The options that are no plain keywords of the test. Its schedule says when each fault comes."""
+"""The options that are not plain keywords of the test. Its schedule says when each fault comes."""
 
 
 def name_of(run: str, kind: str) -> str:

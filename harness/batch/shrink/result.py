@@ -29,7 +29,7 @@ LINES_MAX: Final = 6
 
 
 class Sized(NamedTuple):
-    """A test: it does so many `runs` of its case, and misses the anomaly with the probability `miss`."""
+    """A test: it does `runs` runs of its case, and misses the anomaly with the probability `miss`."""
 
     case: Case
     runs: int

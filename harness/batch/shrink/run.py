@@ -80,7 +80,7 @@ def shrink(
         scheduler: the address of a dask scheduler, whose workers do the runs.
 
     Raises:
-        UsageError: it is no invalid run, or cannot be repeated here.
+        UsageError: it is not an invalid run, or cannot be repeated here.
         HarnessError: it cannot be read, or no run can be judged.
     """
     budget = Budget.from_now(60 * minutes)

@@ -43,7 +43,7 @@ class EngineSandbox(Sandbox):
 
     def announce(self, paths: Sequence[Path], parts: Collection[str]) -> None:
         if rights := docker.rights_in_words(paths, parts):
-            _say_once(f"the nodes' containers get more than Docker's usual rights: {rights}")
+            _say_once(f"the nodes' containers get these extra capabilities: {rights}")
 
     @asynccontextmanager
     async def started(self, job: Job) -> AsyncIterator[Program]:
