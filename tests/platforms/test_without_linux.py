@@ -10,7 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.pages import stage
+from tests.pages.test_server import ask
 from tests.platforms import SYSTEMS, environment
+from tests.real.waiting import until_now
 from tests.source import ROOT
 from tests.wording import gives
 
@@ -95,6 +98,29 @@ def test_workers_live_in_threads(system: str, tmp_path: Path) -> None:
     argv = [sys.executable, "-c", THREADS]
     done = subprocess.run(argv, cwd=tmp_path, env=environment(system), capture_output=True, text=True)
     assert gives(done.stdout, "Linux", "valid"), done.stderr
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_the_web_interface_shows_runs(system: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It lists a stored run, and shows its page."""
+    commands(system, tmp_path, POWER_CUTS)
+    run = (tmp_path / "store/latest").resolve()
+    for name, value in environment(system).items():
+        monkeypatch.setenv(name, value)
+    with stage.serving(tmp_path / "store") as server:
+        until_now(lambda: run.name in ask(server, "/").text, "the run is listed")
+        assert ask(server, f"/runs/{run.parent.name}/{run.name}/").status == 200
+
+
+@pytest.mark.soak
+def test_many_simulated_runs_work_on_macos(tmp_path: Path) -> None:
+    """A campaign passes, and a hunt finds a planted bug and shrinks it to a test."""
+    campaign = "campaign memory --workload register --nemesis pause --time-limit 3 --rate 30 --seeds 2"
+    hunt = "hunt memory --option bug=split-brain --workload register --nemesis leader-in-minority --rate 20 --seed 1"
+    results = commands("macos", tmp_path, campaign, f"{hunt} --for 10s")
+    assert [code for code, _ in results] == [0, 1], results
+    assert [*tmp_path.glob("regressions/test_*.py")], results
 
 
 ORPHANS = """
