@@ -178,7 +178,7 @@ class Family:
         for name, node in group.nodes.items():
             if missing := set(self.uses).intersection(missing_parts(node)):
                 parts = " and ".join(sorted(missing))
-                message = f"the fault {self.name} is not available: {name} was started without support for {parts}"
+                message = f"the fault `{self.name}` is not available: {name} was started without support for {parts}"
                 raise UsageError(message, "use another --backend, or remove it from the faults")
         return self.build(group, self.check(params, group.relays if self.needs_relays else group.nodes))
 

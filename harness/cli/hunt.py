@@ -26,7 +26,7 @@ from kingslayer.text.terminal import say
     default="",
     metavar="FAULTS",
     shell_complete=complete,
-    help="Use only these faults and scenarios.",
+    help="Use only these faults and scenarios (ready-made schedules). `kingslayer nemeses` lists both.",
 )
 @options.of_run(
     without=("workload", "nemesis", "schedule"),
@@ -46,7 +46,7 @@ from kingslayer.text.terminal import say
     type=click.Path(dir_okay=False, path_type=Path),
     help="File of known findings, which get no test and do not fail the hunt.",
 )
-@options.jobs("as many as the machine bears")
+@options.jobs("as many as free CPU and memory allow")
 @options.SCHEDULER
 @options.STORE
 @options.AS_JSON

@@ -192,7 +192,7 @@ def _phase(table: _Phase, start_s: float, stop_s: float, interval_s: float, ever
     if table.overlap < 1:
         raise UsageError(f"overlap: {table.overlap} is less than 1", "give 1 for one fault at a time, or more")
     if stop_s <= start_s:
-        raise UsageError("no time is left for it", "give it seconds, or a longer --time-limit")
+        raise UsageError("no time is left for this phase", "set its key `seconds`, or give a longer --time-limit")
     return Phase(start_s, stop_s, interval_s if table.interval is None else table.interval, weights, table.overlap)
 
 

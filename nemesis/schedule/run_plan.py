@@ -224,7 +224,7 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
     named = (name for name in config.nemesis if name in FAMILIES)
     for name in dict.fromkeys((*named, *families_of(schedule))):
         if reason := family(name).why_impossible(backend, system):
-            message = f"the fault {name} is not available for {system.name} on the backend {backend.name}: {reason}"
+            message = f"the fault `{name}` is not available for {system.name} on the backend {backend.name}: {reason}"
             raise ImpossibleFault(message, f"remove {name} from --nemesis, or use another system or --backend", name)
     if config.client_processes and CLIENT_PROCESSES in backend.lacks:
         message = f"no client processes with the backend {backend.name}: {backend.lacks[CLIENT_PROCESSES]}"

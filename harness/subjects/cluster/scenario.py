@@ -56,7 +56,7 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
     if scenario.facts.new_leaders and not isinstance(system, HasStatus):
         return "it needs the role of each node: [status] in a description, or HasStatus in Python"
     return next(
-        (f"it needs the fault {name}: {impossible[name]}" for name in scenario.families() if name in impossible), ""
+        (f"it needs the fault `{name}`: {impossible[name]}" for name in scenario.families() if name in impossible), ""
     )
 
 
@@ -77,7 +77,7 @@ def why_unfit(
     info = info_of(system)
     for name in scenario.families():
         if info.survives and name not in info.survives:
-            return f"it needs the fault {name}, which is not in the system's `survives`"
+            return f"it needs the fault `{name}`, which is not in the system's `survives`"
         if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:
             return "it needs the promise that servers notice damaged files: `detects_damage` in a description or `info`"
     return ""

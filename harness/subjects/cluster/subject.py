@@ -164,7 +164,7 @@ class ClusterSubject(Subject):
         relays = self._cluster.relays
         if relays and not any(link.carried_bytes for link in relays.values()):
             message = f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP"
-            raise ContractError(message, "make them do so, or use the fault access instead of connection faults")
+            raise ContractError(message, "make them do so, or replace the connection faults with the fault `access`")
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
         cluster, faults, recorder = self._cluster, self._faults, run.recorder

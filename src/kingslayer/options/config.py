@@ -56,7 +56,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Option(
             "Faults to inject, such as partition,clock. `kingslayer nemeses` lists them. You can also give none, "
-            "all, common (partition, pause and kill), connections, the name of a scenario, or a TOML schedule.",
+            "all, common (partition, pause and kill), connections (faults of single TCP connections), a scenario "
+            "(a ready-made schedule, also in that list), or a TOML schedule.",
             "FAULTS",
             by_default="common",
             alias="faults",
