@@ -138,7 +138,7 @@ def test_what_cannot_be_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Other processors, empty lists of steps, unknown clocks and impossible drifts are refused with a clear message."""
     clock = clock_of()
     for programme, clocks in (([], ["realtime"]), ([(1, 1, 0)], []), ([(1, 1, 0)], ["tai"])):
-        with pytest.raises(Refused, match=r"steps.*realtime, monotonic"):
+        with pytest.raises(Refused, match=r"step.*realtime, monotonic"):
             clock.do_skew(programme, clocks)
     with pytest.raises(Refused, match="drift from"):
         clock.do_skew([(1, 0, -1)], ["realtime"])

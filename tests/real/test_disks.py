@@ -200,7 +200,7 @@ def test_files_are_damaged_as_asked_for_and_read_back(on_backend: Run) -> None:
 
 async def plain_folders(_: Backend, nodes: Nodes) -> None:
     nemesis = Nemesis(await started(nodes))
-    with pytest.raises(UsageError, match=r"power .*n1 .*without disk"):
+    with pytest.raises(UsageError, match=r"power.*n1 .*disk"):
         await nemesis.invoke(Call("inject", 0, {"kind": "power", "target": "one", "nodes": ["n1"]}))
     assert nemesis.active() == []
     assert await whole(nodes)

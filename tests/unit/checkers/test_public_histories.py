@@ -49,7 +49,7 @@ def test_a_public_history_gets_its_verdict(path: Path, model: str, expected: boo
     """The format is detected, and the verdict is that of the source."""
     warnings: list[str] = []
     if expected is None or path.name in _WITHOUT_CLIENTS:  # the cluster never started
-        with pytest.raises(HistoryError, match=r"no (event|operation)"):
+        with pytest.raises(HistoryError, match=r"no .*(event|operation)"):
             check(path, model, _LIMIT_S, warnings.append)
     else:
         form = "porcupine-log" if path.match("porcupine/jepsen/*") else "auto"

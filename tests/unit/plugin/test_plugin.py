@@ -256,7 +256,7 @@ def test_wrong_names_in_a_test(pytester: pytest.Pytester) -> None:
     """)
     result = pytester.runpytest(*MEMORY)
     result.assert_outcomes(failed=3)
-    messages = ("*workload*'nope'*", "*bug=nope*", "*nemesis*'nope'*")
+    messages = ("*workload*'nope'*", "*bug=nope*", "*fault*'nope'*")
     result.stdout.fnmatch_lines([f"E * kingslayer.api.errors.UsageError: {message}" for message in messages])
     result.stdout.no_fnmatch_line("*standing.py*")
 
