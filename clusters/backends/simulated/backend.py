@@ -91,9 +91,9 @@ class SimulatedNode(MemoryNode):
         beside: Sequence[str] = (),
     ) -> int:
         program, arguments, modules = program_of(argv)
+        Path(self.folder).mkdir(exist_ok=True)  # first, because a node whose start fails must not count as running
         await super().start(argv[: len(argv) - len(arguments)], env=env, log=log, root=root, beside=beside)
         self._born_s, self._log_start = self._loop.now_s, await self.size(log)
-        Path(self.folder).mkdir(exist_ok=True)
         process = self._processes[self.ip] = self._new_process()
         process.start(program(arguments, env or {}), modules)
         return self.starts

@@ -13,6 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.clusters.backends.simulated.storage import Storage
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.wording import gives
 
@@ -169,3 +172,16 @@ def test_a_partition_while_a_node_joins(bug: str, code: int, tmp_path: Path) -> 
     found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == code, found.stdout + found.stderr
     assert "membership (3) and partition (3), all verified" in found.stdout
+
+
+def test_a_run_whose_folder_is_removed_accuses_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Somebody cleans the cache during a power failure, so the node cannot start again."""
+    monkeypatch.setattr(Storage, "lose_unflushed", lambda _: shutil.rmtree(next(tmp_path.glob("**/runs/*/nodes"))))
+    (faults := tmp_path / "faults.toml").write_text(
+        '[[fault]]\nkind = "power"\nat = 1\nlasts = 1\nparams = { target = "one", nodes = ["n2"] }'
+    )
+    config = RunConfig(
+        system="coordinator", backend="simulated", nodes=3, time_limit_s=3, rate=30, seed=1, schedule=str(faults)
+    )
+    summary = session.run(config, tmp_path / "store", has_report=False).summary
+    assert (summary.verdict, summary.anomalies) == ("error", ())
