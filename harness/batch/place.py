@@ -10,7 +10,8 @@ from typing import NamedTuple
 from kingslayer.api.errors import ClusterError
 from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import MANY_RUNS, Pool
+from kingslayer.platforms.needs import require_posix
 
 
 class Place(NamedTuple):
@@ -31,7 +32,12 @@ class Place(NamedTuple):
 
     @contextmanager
     def checking(self) -> Iterator[None]:
-        """Surround a check of runs on this machine. With a scheduler, only its workers need a backend."""
+        """Surround a check of runs on this machine. With a scheduler, only its workers need a backend.
+
+        Raises:
+            UsageError: this operating system has no pool, so nothing should be prepared for one.
+        """
+        require_posix(MANY_RUNS)
         try:
             yield
         except ClusterError:

@@ -18,6 +18,7 @@ from kingslayer.platforms.needs import require_posix
 
 POLL_S: Final = 0.5
 """How often the pool asks whether it has more slots."""
+MANY_RUNS: Final = "doing many runs in one command"
 _THREADS_MAX: Final = 10_000
 
 
@@ -52,7 +53,7 @@ class Pool:
     """
 
     def __init__(self, executor: Executor) -> None:
-        require_posix("doing many runs in one command")
+        require_posix(MANY_RUNS)
         self._executor = executor
         self._threads = ThreadPoolExecutor(_THREADS_MAX)
         self._exit = ExitStack()

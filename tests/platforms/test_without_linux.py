@@ -74,8 +74,8 @@ def test_commands_work_or_say_what_they_need(system: str, history_on_linux: byte
     """A seed gives the same simulated run as on Linux. A refusal is one line with exit code 2."""
     working = {
         "doctor": 0,
-        "run memory --option bug=stale-reads --nemesis pause,kill --time-limit 1 --seed 3": 1,
-        "check store/latest": 1,
+        "run memory --option bug=stale-reads --nemesis pause,kill --time-limit 1 --seed 3 --store invalid": 1,
+        "check invalid/latest": 1,
         POWER_CUTS: 0,
         "report store/latest": 0,
         "export store/latest --to jepsen-edn": 0,
@@ -83,6 +83,7 @@ def test_commands_work_or_say_what_they_need(system: str, history_on_linux: byte
     refused = ["run etcd --backend netns", "run etcd --hosts a,b,c"]
     if system == "windows":
         refused += ["run etcd", "run memory --seeds 2", "campaign memory", "team tasks", ECHO % "", "clean"]
+        refused += ["hunt memory", "shrink invalid/latest"]
     results = dict(zip([*working, *refused], commands(system, tmp_path, *working, *refused), strict=True))
     codes = {line: code for line, (code, _) in results.items()}
     assert codes == working | dict.fromkeys(refused, 2), results
