@@ -204,3 +204,4 @@ def test_nothing_stays_after_a_signal(tmp_path: Path, number: str, moment: str) 
     elif moment == "active":
         assert len(latest(tmp_path).history()) > 0
     until_now(lambda: not leftovers(), "the engine is empty")
+    assert kingslayer(tmp_path, "clean").returncode == 0  # a killed run leaves its lock file in the cache
