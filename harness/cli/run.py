@@ -158,7 +158,8 @@ def campaign(
         return _night(systems, store, as_json, flags)
     rows = campaign.plan(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
     if not rows:
-        raise UsageError(f"{', '.join(systems)} has no facet that a workload can use", "see `kingslayer workloads`")
+        what = f"no workload can test {', '.join(systems)}: it has none of the operations that the workloads need"
+        raise UsageError(what, "compare `kingslayer systems` with `kingslayer workloads`")
     batch, order = batch_of(rows, flags["seeds"], flags["seconds"]), [*map(combination, rows)]
     outcomes: list[Outcome] = []
     try:

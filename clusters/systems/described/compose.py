@@ -135,7 +135,8 @@ class ComposeFile:
                 raise UsageError(f"{self.where}: {name} has the unsupported network_mode {mode}", "remove that setting")
             for key in ("secrets", "configs", "volumes_from"):
                 if service.get(key):
-                    raise UsageError(f"{self.where}: {name} has {key}", "mount each file as a read-only volume")
+                    what = f"{self.where}: {name} uses `{key}`, which is not supported"
+                    raise UsageError(what, "mount each file as a read-only volume")
             for source in (each.source for each in _volumes(service) if each.source and not each.is_shown):
                 if writers.setdefault(source, name) != name:
                     what = f"{self.where}: {writers[source]} and {name} both write to the volume {source}"

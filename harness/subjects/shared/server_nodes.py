@@ -50,7 +50,7 @@ class ServerNode:
         try:
             return await _connect(self.address)
         except OSError as error:
-            why = "its name is not known" if isinstance(error, socket.gaierror) else "start it, or give its command"
+            why = "its host name is unknown" if isinstance(error, socket.gaierror) else "start it, or give its command"
             raise UsageError(f"no server accepts connections at {self.address.endpoint}: {why}") from None
 
     async def signal(self, number: int) -> None:
