@@ -65,7 +65,7 @@ def test_all_leaves_a_family_out_that_says_why(monkeypatch: pytest.MonkeyPatch) 
     told = Silent()
     session.plan(config(nemesis=("all",)), told)
     assert "  no kill: no system bears it" in told.phases
-    with pytest.raises(UsageError, match=r"membership .* memory"):
+    with pytest.raises(UsageError, match=r"membership.* memory"):
         session.plan(config(nemesis=("all", "membership")), told)
 
 

@@ -188,7 +188,7 @@ def test_a_system_that_cannot_change_its_members_is_refused(wording) -> None:
     schedule = Schedule((Step(fault=0, kind="membership", start_s=1, stop_s=2, params=N2),))
     config = RunConfig(system="memory")
     check_possible(schedule, config, MemoryBackend("0"), Changing())
-    with pytest.raises(UsageError, match=r"membership .* memory"):
+    with pytest.raises(UsageError, match=r"membership.* memory"):
         check_possible(schedule, config, MemoryBackend("0"), Memory())
 
     async def story(cluster: Cluster, nemesis: Nemesis, system: Memory) -> None:
