@@ -142,7 +142,7 @@ def test_threads_give_the_oracles_verdict(monkeypatch: pytest.MonkeyPatch) -> No
     narrow(monkeypatch)
     monkeypatch.setattr(search, "_ALONE_BELOW", 0)
     monkeypatch.setattr(forward, "_LONG", 0)
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(4))
+    monkeypatch.setattr(search, "cpu_count", lambda: 4)
     rng = random.Random(5)
     cases = [case_of("comparing", lambda below: int(rng.random() * below)) for _ in range(_BATCH)]
     budget = Budget(time.monotonic, time.monotonic() + 600, 1_000_000)

@@ -16,6 +16,7 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers import MODELS, Linearizable, checker_for
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
+from kingslayer.platforms import IS_POSIX
 from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.object_histories import crowded_history
 from tests.unit.checkers.object_specs import QueueSpec
@@ -135,6 +136,7 @@ print(verdict.status, *verdict.reasons)
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not IS_POSIX, reason="the test limits memory with setrlimit, which Windows lacks")
 def test_a_process_without_memory_does_not_decide(tmp_path: Path) -> None:
     """If the system refuses more memory, the verdict is unknown, and no MemoryError escapes."""
     rng = random.Random(1)
