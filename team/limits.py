@@ -43,7 +43,7 @@ def require_time(what: str, time_s: float | None) -> None:
         UsageError: it is negative, or no finite number.
     """
     if time_s is not None and not 0 <= time_s < TIME_MAX_S:
-        raise UsageError(f"{what} of {time_s:g} s is not valid", "choose a time of 0 s or more")
+        raise UsageError(f"{what} of {time_s:g} s is not valid", f"choose at least 0 s and below {TIME_MAX_S:g} s")
 
 
 def require_names(*names: str) -> None:

@@ -110,8 +110,8 @@ def _leases(history: History) -> list[_Lease]:
         if not grants:
             continue
         if len(grants) > 1:
-            message = f"{history.source}: event {grants[1].events[-1].index}: a lease was granted twice by one name"
-            raise HistoryError(message, "the workload lease gives each lease a name of its own")
+            message = f"{history.source}: event {grants[1].events[-1].index}: two granted leases have the same key"
+            raise HistoryError(message, "give each lease its own key in the history")
         key, granted = grants[0].invocation.key, history.value(grants[0].events[-1], _Granted)
         lease = _Lease(Lifetime(key, f"lease {show(key)}", int(granted.ttl_s * SECOND_NS), grants[0]))
         for operation in operations:

@@ -56,8 +56,8 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     The hunt does many runs, each with a random workload, random settings and random faults. It then shrinks each new
     finding (a suspected bug) to a pytest test. SYSTEM is as for `kingslayer run`.
 
-    Any option that you give applies to every run. If the hunt is interrupted, the same command resumes it. See
-    docs/how-to-hunt.md.
+    A setting such as --nodes or --rate applies to every run. If the hunt is interrupted, the same command resumes it.
+    See docs/how-to-hunt.md.
     """
     import msgspec
 

@@ -82,9 +82,9 @@ def require_images(stored: Stored) -> None:
             if all(map(os.path.exists, (*stored.job.server_files, *stored.job.user_files))):
                 place.parts_of(stored.job, base)
     if missing := _missing(stored):
-        hint = "replay an export from the machine that did the run, or do a new run with --exact"
+        hint = "where the run was made, use `kingslayer export RUN --to exact`, and replay that file"
         raise UsageError(
-            f"the run's images are not in the cache, and these cannot be rebuilt identically: {'; '.join(missing)}",
+            f"the emulator's disks are not cached, and their files are missing or have changed: {'; '.join(missing)}",
             hint,
         )
 

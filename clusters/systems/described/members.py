@@ -147,7 +147,7 @@ class Members:
         async def look(asked: Node) -> None:
             listed.update(await self.ids(asked))
 
-        await self._until(self._others(node), look, f"nobody tells whether {node.name} is a member")
+        await self._until(self._others(node), look, f"no node said whether {node.name} is a member")
         return node.name in listed
 
     async def _do(self, step: Step, node: Node, asked: Node) -> None:
@@ -182,7 +182,7 @@ class Members:
                 async with asyncio.timeout(ANSWER_TIMEOUT_S):
                     return await ask(asked)
             except _NotYet:
-                reasons[asked.name] = "it agrees"
+                reasons[asked.name] = "it has made the change, but no majority has confirmed it"
             except (OSError, OpError) as error:
                 reasons[asked.name] = str(error) or "no answer in time"
             if needed is not None and await needed.state() == "dead":
@@ -191,7 +191,7 @@ class Members:
                 break
             await asyncio.sleep(POLL_S)
         told = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
-        hint = "correct the step; if a repeated step has another answer, such as 409, list that under ok"
+        hint = "check this request. kingslayer repeats it: if a repetition gets another status, add that to `ok`"
         raise ClusterError(f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. {told}", hint)
 
 

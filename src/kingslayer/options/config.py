@@ -148,14 +148,14 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     points: Annotated[
         str,
         Option(
-            "Limit failpoints to the file operations or Go functions that match REGEX, such as rename or defrag.",
+            "Limit failpoints (crash-point, function-point) to the file operations or Go functions that match REGEX.",
             "REGEX",
         ),
     ] = ""
     facets: Annotated[
         dict[str, str],
         Option(
-            "Choose among a system's implementations of a feature, such as lock=recipe. See `kingslayer systems`.",
+            "Choose one of several clients for a lock or the like. `kingslayer systems` lists the choices.",
             "NAME=VARIETY",
             singular="facet",
         ),
