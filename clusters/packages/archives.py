@@ -26,7 +26,10 @@ def pack(names: Iterable[str], output: IO[bytes]) -> None:
             try:
                 archive.add(path.resolve(), str(path.relative_to("/")), filter=_anonymous)
             except (PermissionError, FileNotFoundError) as error:
-                raise ClusterError(f"{error.filename} cannot be read: {error.strerror}", "the run needs it") from error
+                raise ClusterError(
+                    f"{error.filename} cannot be read: {error.strerror}",
+                    "the run needs this file: check that it exists and that you may read it",
+                ) from error
 
 
 def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:

@@ -22,9 +22,9 @@ def base_image() -> str:
     """
     try:
         if not exists(BASE) and (reason := _pull()):
-            raise SourceError(f"Docker cannot get Debian's image: {reason}")
+            raise SourceError(f"Docker cannot pull the base image {BASE}: {reason}")
     except FileNotFoundError:
-        raise SourceError("Debian's image needs Docker, which is not installed") from None
+        raise SourceError("the Debian base image cannot be pulled, because Docker is not installed") from None
     return BASE
 
 
@@ -40,7 +40,7 @@ def _pull() -> str:
         try:
             assert process.stdout is not None
             if not select.select([process.stdout], [], [], PULL_SILENCE_S)[0]:
-                return f"no registry answers within {PULL_SILENCE_S:g} s"
+                return f"no registry answered within {PULL_SILENCE_S:g} s"
             _, errors = process.communicate(timeout=PULL_LIMIT_S)
         except subprocess.TimeoutExpired:
             return f"the pull did not end within {PULL_LIMIT_S:g} s"

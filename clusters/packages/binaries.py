@@ -82,7 +82,9 @@ def _head(path: Path) -> bytes:
         with path.open("rb") as file:
             return file.read(4)
     except OSError as error:
-        raise UsageError(f"{path}: {error.strerror}", "give the path of the server's executable file") from error
+        raise UsageError(
+            f"cannot read {path}: {error.strerror}", "give the path of the server's executable file"
+        ) from error
 
 
 def _libraries(path: Path) -> dict[str, Path]:
@@ -95,6 +97,6 @@ def _libraries(path: Path) -> dict[str, Path]:
     except FileNotFoundError:  # then the nodes must have the libraries
         return {}
     if missing := _MISSING.findall(done.stdout):
-        what = f"{path} needs {', '.join(missing)}, which this machine lacks"
-        raise UsageError(what, "install it, or set LD_LIBRARY_PATH to its folder")
+        what = f"{path} needs shared libraries that are missing on this machine: {', '.join(missing)}"
+        raise UsageError(what, "install them, or set LD_LIBRARY_PATH to the folder that contains them")
     return {Path(found["name"] or found["path"]).name: Path(found["path"]) for found in LIBRARY.finditer(done.stdout)}

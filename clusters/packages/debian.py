@@ -112,7 +112,9 @@ def _in_image(image: str, folder: Path) -> Iterator[_Apt]:
     with subprocess.Popen([*argv, "sh", "-c", "echo; read _"], stdin=pipe, stdout=pipe, stderr=pipe) as container:  # noqa: S603
         assert container.stdout is not None
         if not container.stdout.readline():
-            raise SourceError(f"Debian's image does not start: {container.communicate()[1].decode(errors='replace')}")
+            raise SourceError(
+                f"the Debian container did not start: {container.communicate()[1].decode(errors='replace')}"
+            )
         apt = _AptInImage(folder, name)
         apt.send()
         yield apt
@@ -214,17 +216,17 @@ class Packages(NamedTuple):
         try:
             image = base_image()
         except SourceError as error:
-            raise SourceError(f"{self}: {self.etc} has no mirror of Debian, and {error}") from None
+            raise SourceError(f"{self}: no Debian mirror is configured in {self.etc}, and {error}") from None
         with _in_image(image, folder) as apt:
             text = run(self, [*apt.prefix, "cat", "/etc/apt/sources.list.d/debian.sources"], cwd=folder)
             if (mirror := next(_mirrors("debian.sources", text), None)) is None:
-                raise SourceError(f"{self}: the image {image} has no mirror of Debian")
+                raise SourceError(f"{self}: no Debian mirror is configured in the image {image}")
             yield apt, mirror
 
     def _file(self, folder: Path, name: str) -> Path:
         found = list(folder.glob(f"{name}_*.deb"))
         if not found:
-            raise SourceError(f"{self}: {name} was not downloaded")
+            raise SourceError(f"{self}: apt-get succeeded, but did not download the package {name}")
         return found[0]
 
     def _configure(self, folder: Path, mirror: Mirror, prefix: Sequence[str]) -> Path:

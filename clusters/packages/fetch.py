@@ -80,7 +80,10 @@ def find(files: Path, *patterns: str) -> Path:
     for pattern in patterns:
         for path in sorted(files.glob(pattern)):
             return path
-    raise ClusterError(f"{files} lacks {patterns[0]}", f"remove {files}, then run again to download it again")
+    raise ClusterError(
+        f"the downloaded server in {files} is incomplete: {patterns[0]} is missing",
+        f"remove {files}, and the next run will download the server again",
+    )
 
 
 def libraries(files: Path) -> str:
@@ -143,8 +146,10 @@ def _fetch(server: Server, files: Path) -> None:
     if all(isinstance(error, NotPublished) for error in errors):
         raise UsageError(f"{what} is not a known version: {errors[-1]}", others)
     tried = "".join(f"\n  - {error}" for error in errors)
-    hint = f"make one of these reachable, unpack the server into {files} yourself, {others}"
-    raise ClusterError(f"no source has {what} for {platform.machine()}:{tried}", hint)
+    hint = f"make one of these sources reachable, unpack the server into {files} yourself, {others}"
+    raise ClusterError(
+        f"the download failed: no source has {what} for {platform.machine()}. These sources were tried:{tried}", hint
+    )
 
 
 def require_version(server: Server, package: Path) -> None:
@@ -154,4 +159,6 @@ def require_version(server: Server, package: Path) -> None:
         SourceError: it has another one, because the suite has moved on.
     """
     if not re.search(rf"_(\d+%3a)?{re.escape(server.version)}(?!\d)", package.name):
-        raise SourceError(f"{package.name} is refused: it is not {server.version}")
+        raise SourceError(
+            f"the downloaded package {package.name} is rejected: it is not the requested version {server.version}"
+        )

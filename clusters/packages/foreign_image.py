@@ -69,7 +69,10 @@ def unpack_image(name: str) -> Image:
     """
     found = _inspect(name)
     if (found["Os"], found["Architecture"]) != ("linux", go_machine()):
-        what = f"the image {name} is for {found['Os']}/{found['Architecture']}, not for this {platform.machine()}"
+        what = (
+            f"the image {name} was built for {found['Os']}/{found['Architecture']}, "
+            f"but the nodes run Linux on {platform.machine()}"
+        )
         raise UsageError(what, f"build or pull it with --platform linux/{go_machine()}")
     identity, config = found["Id"], found.get("Config") or {}
 

@@ -32,7 +32,7 @@ PACKAGES: Final = Packages(
     ),
 )  # fmt: skip
 HINT: Final = (
-    "see that a registry or a Debian mirror answers and that the engine has 500 MB of room; "
+    "check that a Docker registry or a Debian mirror is reachable, and that Docker has 500 MB of free space; "
     "or copy the image {} from another machine (docker save, docker load), or use --backend netns"
 )
 
@@ -69,7 +69,7 @@ def build_once(tag: str, what: str, build: Callable[[Path], None], hint: str) ->
                 try:
                     build(context)
                 except SourceError as error:
-                    raise ClusterError(f"{what} cannot be made: {error}", hint) from error
+                    raise ClusterError(f"{what} cannot be built: {error}", hint) from error
 
 
 def _build(tag: str, context: Path) -> None:
@@ -81,7 +81,7 @@ def _build(tag: str, context: Path) -> None:
         try:
             build_unpacked(tag, PACKAGES, context)
         except SourceError as second:
-            raise SourceError(f"{first}; and from packages: {second}") from second
+            raise SourceError(f"{first}; building it from Debian packages instead also failed: {second}") from second
 
 
 def build_unpacked(tag: str, packages: Packages, context: Path) -> None:

@@ -96,7 +96,7 @@ class Release(NamedTuple):
         except (OSError, HTTPException, ValueError) as error:  # a ValueError: the mirror is not a URL
             raise SourceError(f"{url}: {error}") from error
         if len(data) > DOWNLOAD_BYTES_MAX:
-            raise SourceError(f"{url}: it has more than {DOWNLOAD_BYTES_MAX} bytes")
+            raise SourceError(f"{url}: the download is larger than the limit of {DOWNLOAD_BYTES_MAX} bytes")
         return data
 
 
@@ -145,7 +145,9 @@ class Wheel(NamedTuple):
         wheels = list(folder.glob("*.whl"))
         for wheel in wheels:
             if f"-{self.release}-" not in wheel.name:
-                raise SourceError(f"{wheel.name} is refused: it is not {self.release}")
+                raise SourceError(
+                    f"the downloaded wheel {wheel.name} is rejected: it is not the requested version {self.release}"
+                )
             _require(wheel, pinned(wheel.name))
         return wheels
 
@@ -229,8 +231,8 @@ def run(
     except FileNotFoundError as error:
         raise SourceError(f"{source}: {argv[0]} is not installed") from error
     except subprocess.TimeoutExpired as error:
-        raise SourceError(f"{source}: {argv[0]} did not end within {FETCH_TIMEOUT_S} s") from error
+        raise SourceError(f"{source}: {argv[0]} did not finish within {FETCH_TIMEOUT_S} s") from error
     if done.returncode != 0:
         lines = (done.stderr.strip() or done.stdout.strip() or f"exit code {done.returncode}").splitlines()
-        raise SourceError(f"{source}: {argv[0]}: {'; '.join(line.strip() for line in lines[-2:])}")
+        raise SourceError(f"{source}: {argv[0]} failed: {'; '.join(line.strip() for line in lines[-2:])}")
     return done.stdout

@@ -85,7 +85,7 @@ class ConsulElection(Sessions):
         try:
             return await self.prolong(session)
         except Indefinite as error:
-            raise Definite(f"lost the connection while waiting: {error.error}") from None
+            raise Definite(f"lost the connection while waiting to be elected: {error.error}") from None
 
 
 def _leadership(entry: Entry | None) -> Leadership | None:

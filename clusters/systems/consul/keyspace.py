@@ -43,7 +43,7 @@ class ConsulKeyspace(Sessions):
             steps += [] if put is None else [await self._put(name, put)]
         reply = await self.put("/v1/txn", msgspec.json.encode([{"KV": step} for step in steps]), also=(CONFLICT,))
         if reply.status == CONFLICT:
-            raise Definite("another transaction has changed a key meanwhile")
+            raise Definite("another transaction changed a key after this transaction had read it")
         revision = self.changed(reply)[0].modify_index
         return Committed(revision, replay(parts, before, revision)[0])
 

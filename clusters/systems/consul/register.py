@@ -47,8 +47,8 @@ class ConsulRegister(Connection):
         entry = await self.get_entry(path)
         value = None if entry is None else entry.value
         if encode(value) != encode(old):
-            raise Definite("the value differs", observed=value)
+            raise Definite("the value differs from the expected one", observed=value)
         index = 0 if entry is None else entry.modify_index
         reply = await self.put(f"{path}?cas={index}", encode(new))
         if reply.body.strip() != b"true":
-            raise Definite("the value was changed after it was read")
+            raise Definite("the value was changed between the read and the conditional write")

@@ -53,7 +53,7 @@ class Sessions(Connection):
         try:
             reply = await self.put("/v1/session/create", encode(wanted))
         except Indefinite as error:
-            raise Definite(f"no session: {error.error}") from None
+            raise Definite(f"cannot create a session: {error.error}") from None
         return msgspec.json.decode(reply.body, type=_Session).id
 
     async def take(self, space: str, key: str, data: bytes, session: str) -> Entry:

@@ -147,7 +147,10 @@ class Consul(UpgradeSystem):
         data = await download(self.address(node), "GET", "/v1/snapshot?stale")
         reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)
         if (index := int(msgspec.json.decode(reply, type=_Self).stats.raft.last_snapshot_index)) < before:
-            raise OSError(f"its last snapshot ends at {index}, before {before}")
+            raise OSError(
+                f"the node's latest snapshot ends at index {index}, "
+                f"although the node had already applied index {before}"
+            )
         return {"bytes": len(data), "index": index}
 
     def _command(self, node: Node, nodes: Sequence[Node]) -> list[str]:

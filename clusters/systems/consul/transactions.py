@@ -33,5 +33,5 @@ class ConsulTransactions(Connection):
             steps.append({"KV": step})
         reply = await self.put("/v1/txn?consistent", msgspec.json.encode(steps), also=(CONFLICT,))
         if reply.status == CONFLICT:
-            raise Definite("another transaction has changed a key meanwhile")
+            raise Definite("another transaction changed a key after this transaction had read it")
         return answers

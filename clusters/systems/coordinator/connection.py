@@ -130,7 +130,7 @@ class Connection:
             while line := await reader.readline():
                 yield result(status, line)
         except (OSError, ValueError, IndexError) as error:
-            raise Definite(f"no connection: {error or 'not in time'}") from None
+            raise Definite(f"no connection: {error or 'no answer in time'}") from None
         finally:
             if writer is not None:
                 writer.transport.abort()

@@ -52,7 +52,7 @@ class CoordinatorKeyspace(NodeClient):
         try:
             granted = await self._connection.change("POST", "/leases", ttl_s=ttl_s)
         except Indefinite as error:
-            raise Definite(f"no lease: {error.error}") from None  # no key will ever hang on it
+            raise Definite(f"cannot get a lease for the key: {error.error}") from None  # no key will ever hang on it
         return int(granted["lease"])
 
 

@@ -57,7 +57,7 @@ class CoordinatorMembership(NodeClient):
         """Look up the member's id, and remove that member."""
         member = next((each for each in await self.members() if each.name == name), None)
         if member is None or await self._connection.change("DELETE", f"/members/{member.id}") is None:
-            raise Definite(f"{name} is not a member")
+            raise Definite(f"{name} is not a member of the cluster")
         return int(member.id)
 
     def _name(self, member: Mapping[str, Any]) -> str:

@@ -38,7 +38,10 @@ def actions_of(description: Description, status: Status | None, members: Members
         if name != MOVE_LEADER:
             found[name] = partial(_do, step_of(each, description, f"{where} {name}"))
         elif status is None:
-            raise UsageError(f"{where} {name} needs to know the leader", "add the table [status]")
+            raise UsageError(
+                f"{where} {name} needs to know which node is the leader",
+                "add the table [status], which says how to ask a node for its role",
+            )
         else:
             with_ids = members if members is not None and members.has_ids else None
             known = [*OF_A_MEMBER, *[MEMBER_ID] * (with_ids is not None or status.has_ids)]
@@ -58,7 +61,7 @@ async def _move_leader(
     """Ask the leader to hand over to this node, or to another one if this one leads. Wait until another node leads."""
     nodes = [node, *(other for other in system.nodes if other is not node)]
     if (leader := await _leader(status, nodes)) is None:
-        raise OSError("there is no leader")
+        raise OSError("there is no leader to transfer the leadership from")
     successor = next(each for each in nodes if each is not leader)
     ids = status.ids() if members is None else await members.ids(leader)
     about = description.member_values(system.values(successor))
@@ -67,7 +70,9 @@ async def _move_leader(
     end_s = loop.time() + MOVE_S
     while (now := await _leader(status, nodes)) in (None, leader):
         if loop.time() >= end_s:
-            raise OSError(f"no other node leads {MOVE_S:g} s after {leader.name} accepted the transfer")
+            raise OSError(
+                f"{leader.name} accepted the leadership transfer, but no other node became leader within {MOVE_S:g} s"
+            )
         await asyncio.sleep(POLL_S)
     assert now is not None
     return {"from": leader.name, "to": now.name}

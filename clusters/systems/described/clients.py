@@ -55,7 +55,9 @@ class Clients:
         client = description.client
         if client.speaks is not None and (client.program is not None or description.requests):
             raise UsageError(
-                f"{description.where('client')} has both `speaks` and a client of your own", "keep one of them"
+                f"{description.where('client')} has both `speaks`, which selects a built-in client, "
+                "and a client of your own",
+                "remove either `speaks`, or your `program` and HTTP requests",
             )
         if client.speaks is not None:
             self._speak(client.speaks)
@@ -64,11 +66,17 @@ class Clients:
         for name, raw in description.requests.items():
             where = description.where(f"client.{name}")
             if name in self.facets:
-                raise UsageError(f"{where}: the client program has this facet, too", "keep one of them")
+                raise UsageError(
+                    f"{where}: the {name} operations are defined twice, by this table and by the client program",
+                    f"remove this table, or remove {name} from `facets` in [client]",
+                )
             operations = operations_of(name, raw, client, description.placeholders, where)
             self.facets[name], self.sources[name] = partial(self._by_http, name, operations), where
         if not self.facets:
-            hint = "give speaks, program, or a table of HTTP requests such as [client.register]"
+            hint = (
+                "set `speaks` to use a built-in client, set `program` to run your own, "
+                "or add a table of HTTP requests such as [client.register]"
+            )
             raise UsageError(f"{description.where('client')} describes no client", hint)
 
     def require_program(self, chosen: Values) -> None:
@@ -93,7 +101,9 @@ class Clients:
     def _speak(self, speaks: str) -> None:
         client, where = self._description.client, self._description.where("client", "speaks")
         name, _, version = speaks.partition(":")
-        require_known(name, [each for each in SYSTEMS if each not in NO_SERVERS], f"{where}: {name!r} is not known")
+        require_known(
+            name, [each for each in SYSTEMS if each not in NO_SERVERS], f"{where}: {name!r} is not a built-in system"
+        )
         module, _, attribute = SYSTEMS[name].partition(":")
         shipped = getattr(import_module(module), attribute)
         if client.port is not None:

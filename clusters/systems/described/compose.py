@@ -93,7 +93,9 @@ class ComposeFile:
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {key: (each or {}).get("name") or f"{self.project}_{key}" for key, each in networks.items()}
         if not self.services:
-            hint = "add one for each node; if they have profiles, list them under services"
+            hint = (
+                "add one service for each node; if the services have profiles, list them under `services` in [server]"
+            )
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
 
@@ -119,7 +121,9 @@ class ComposeFile:
                 done = _run([*tool, "--file", str(self.path), *options, "config"], self.path.parent)
                 if done.returncode:
                     reason = " ".join(done.stderr.split())
-                    raise UsageError(f"{self.where}: {reason}", f"correct it until `{' '.join(tool)} config` works")
+                    raise UsageError(
+                        f"{self.where}: {reason}", f"fix the compose file so that `{' '.join(tool)} config` accepts it"
+                    )
                 return _unescaped(yaml.load(done.stdout, _Loader))  # noqa: S506 (it is a SafeLoader)
         raise ClusterError(f"{self.where} cannot be read without Docker Compose", "install Docker Compose")
 
@@ -129,13 +133,16 @@ class ComposeFile:
         for name, service in self.services.items():
             if (service.get("deploy") or {}).get("replicas", service.get("scale", 1)) != 1:
                 raise UsageError(
-                    f"{self.where}: {name} has replicas, which are not supported", "write one service for each node"
+                    f"{self.where}: the service {name} has replicas, which are not supported",
+                    "write one service for each node",
                 )
             if mode := service.get("network_mode"):
-                raise UsageError(f"{self.where}: {name} has the unsupported network_mode {mode}", "remove that setting")
+                raise UsageError(
+                    f"{self.where}: the service {name} has the unsupported network_mode {mode}", "remove that setting"
+                )
             for key in ("secrets", "configs", "volumes_from"):
                 if service.get(key):
-                    what = f"{self.where}: {name} uses `{key}`, which is not supported"
+                    what = f"{self.where}: the service {name} uses `{key}`, which is not supported"
                     raise UsageError(what, "mount each file as a read-only volume")
             for source in (each.source for each in _volumes(service) if each.source and not each.is_shown):
                 if writers.setdefault(source, name) != name:
@@ -156,10 +163,18 @@ class ComposeServers:
         self.paths = [*(image.folder for image in self._images.values()), *sources]
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
         for name in file.skipped:
-            _log.warning("%s: the one-shot service %s is not run; `setup` can form the cluster", file.where, name)
+            _log.warning(
+                "%s: the one-shot service %s is not run; if it initializes the cluster, "
+                "do that with `setup` in [server]",
+                file.where,
+                name,
+            )
         for name, volumes in self._volumes.items():
             for source, target, *_ in (each for each in volumes if not each.is_shown and _has_files(each.source)):
-                what = f"{name} gets {target} without the files of {source}; add :ro if the server needs them"
+                what = (
+                    f"the files of {source} are not copied to {target} in the service {name}; "
+                    "mark the volume as read-only with :ro if the server needs them"
+                )
                 _log.warning("%s: %s", file.where, what)
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
@@ -260,4 +275,6 @@ def _run(argv: Sequence[str], folder: Path) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(argv, cwd=folder, capture_output=True, errors="replace", timeout=LIMIT_S)  # noqa: S603
     except subprocess.TimeoutExpired:
-        raise ClusterError(f"`{' '.join(argv)}` did not end within {LIMIT_S:g} s", "try it by hand") from None
+        raise ClusterError(
+            f"`{' '.join(argv)}` did not finish within {LIMIT_S:g} s", "run this command yourself to see why it hangs"
+        ) from None

@@ -182,11 +182,17 @@ def read_description(file: str) -> Description:
     listed = {name: value if isinstance(value, list) else [value] for name, value in top.options.items()}
     for name, values in listed.items():
         if not values or not re.fullmatch(r"[A-Za-z_][\w-]*", name) or name in _RESERVED:
-            hint = f"give it a value, and a plain name other than {', '.join(_RESERVED)}"
-            raise UsageError(f"{file}: [options] cannot have {name!r}", hint)
+            hint = (
+                "give the option at least one value, and a name that starts with a letter and has only letters, "
+                f"digits, underscores and hyphens. These names are reserved: {', '.join(_RESERVED)}"
+            )
+            raise UsageError(f"{file}: [options] has an invalid option {name!r}", hint)
     for glob in (each for globs in top.files.values() for each in globs):
         if not glob or glob.startswith(("/", "{")) or ".." in glob.split("/"):
-            raise UsageError(f"{file}: [files] cannot have {glob!r}", 'give a glob below {folder}, such as "wal/*.log"')
+            raise UsageError(
+                f"{file}: [files] has an invalid glob {glob!r}",
+                'give a glob that is relative to the folder of the node and stays inside it, such as "wal/*.log"',
+            )
     path = Path(file).absolute()
     server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
     found = Description(
@@ -247,4 +253,7 @@ def _check_patterns(patterns: Iterable[str], where: str) -> None:
             hint = "correct it; in single quotes, TOML keeps a backslash as it is"
             raise UsageError(f"{where}: {pattern!r} is not a valid regular expression: {error}", hint) from None
         if is_empty:
-            raise UsageError(f"{where}: {pattern!r} matches an empty line", "use a pattern that requires some text")
+            raise UsageError(
+                f"{where}: the pattern {pattern!r} matches even an empty log line",
+                "use a pattern that requires some text",
+            )

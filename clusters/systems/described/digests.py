@@ -39,5 +39,7 @@ class Digests:
         reply = await step(values := {**self._values(node), "at": at})
         at, digest = (self._newest.places[key].read(reply, values) for key in ("at", "digest"))
         if at is None or digest is None:
-            raise unreadable(f"{self.where}: the answer {shown(reply.body)} has null in place of at or digest")
+            raise unreadable(
+                f"{self.where}: the value for `at` or `digest` is null in the response {shown(reply.body)}"
+            )
         return NodeDigest(at, digest)

@@ -113,7 +113,11 @@ class DescribedFacet:
     def _require_built_in(self, method: Method) -> None:
         if BUILT_IN.get(method.facet) != method.name:
             what = f"{self._channel.source} does not support {method.facet}.{method.name}"
-            way_out = "set cas = false in [client]" if method.name == "cas" else f"leave out the facet {method.facet}"
+            way_out = (
+                "set cas = false in [client]"
+                if method.name == "cas"
+                else f"remove {method.facet} from `facets` in [client]"
+            )
             hint = f"implement it, or {way_out}"
             raise ContractError(what, hint) from None
 
@@ -130,7 +134,7 @@ class DescribedFacet:
         try:
             return msgspec.convert(result, method.returns, strict=False)  # many servers send numbers as strings
         except msgspec.ValidationError as error:
-            what = f"{self._channel.source}: the result of {method.facet}.{method.name} is {shown(result)}"
+            what = f"{self._channel.source}: {method.facet}.{method.name} returned the invalid result {shown(result)}"
             reason = re.sub(r"[`$]\.?", "", str(error))
             raise unreadable(f"{what}: {reason}") from None
 

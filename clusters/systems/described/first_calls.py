@@ -39,10 +39,10 @@ async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
     for _ in range(READS_MAX):  # reads may be stale for a while
         if (value := await call("read", key)) is not None:
             if type(value) is not int:
-                raise _Misread(f"it returns {shown(value)} after the number 1 was written")
+                raise _Misread(f"the read returned {shown(value)} after the number 1 was written")
             return
         await asyncio.sleep(PAUSE_S)
-    raise _NeverRead("it does not find a key that was written")
+    raise _NeverRead("the read does not find a key that was just written")
 
 
 async def _lock(call: Call, key: str) -> None:
@@ -69,7 +69,7 @@ async def _leases(call: Call, key: str) -> None:
 
 async def _log(call: Call, key: str) -> None:
     if (offset := await call("send", key, 1)) < 1:
-        raise _FromZero(f"it returns the offset {offset}, and offsets must begin at 1")
+        raise _FromZero(f"send returned the offset {offset}, but offsets must begin at 1")
     await call("poll", key, 1)
 
 
@@ -120,8 +120,8 @@ def _hint(error: Exception) -> str:
     if isinstance(error, _Explained):
         return error.hint
     if isinstance(error, ClientError):
-        return "correct the location in `result`, or list such an answer under no or fail"
-    return "correct the client; if this answer means no, such as for a missing key, list it under no"
+        return "correct the location in `result`, or list this response under `no` or `fail`"
+    return "correct the client; if this is a normal negative response, such as for a missing key, list it under `no`"
 
 
 class _Explained(OSError):
@@ -133,7 +133,7 @@ class _Misread(_Explained):
 
 
 class _FromZero(_Explained):
-    hint = "add first_offset = 0 to the request send; a client program adds 1 to each offset itself"
+    hint = "add first_offset = 0 to the `send` request; a client program must add 1 to each offset itself"
 
 
 class _NoAnswer(_Explained):
@@ -141,7 +141,7 @@ class _NoAnswer(_Explained):
 
 
 class _NeverRead(_Explained):
-    hint = "check that read and write name the same key; a wrong address may also answer that there is no such key"
+    hint = "check that read and write name the same key; a request to a wrong URL can also look like a missing key"
 
 
 class _Client:

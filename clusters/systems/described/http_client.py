@@ -118,7 +118,7 @@ class RegisterChannel(HttpChannel):
             if CREATE in self._operations:
                 return (await self._send(CREATE, arguments)).result()
             if not self._may_create:
-                raise Definite("this cas cannot create a key")
+                raise Definite(f"this cas expects a missing key, but the description has {CREATE} = false")
         if self._by_version and method.name == "read":
             return (await self._read(arguments["key"])).value
         if self._by_version and method.name == "cas":
@@ -136,8 +136,13 @@ class RegisterChannel(HttpChannel):
         value = None if answer.is_no else answer.result()
         version = answer.at("version", may_lack=value is None)
         if value is not None and version in (0, "0") and CREATE not in self._operations and self._may_create:
-            what = f"{self.source}: a key with a value has the version 0, which a cas sends for a missing key"
-            raise ContractError(what, f"add a request {CREATE} that sets only a missing key, or {CREATE} = false")
+            what = (
+                f"{self.source}: the server reports version 0 for an existing key, "
+                "but a cas sends version 0 to mean a missing key"
+            )
+            raise ContractError(
+                what, f"add a `{CREATE}` request that writes a key only if it is missing, or set {CREATE} = false"
+            )
         self._seen = _Seen(key, value, 0 if value is None and version in (None, msgspec.UNSET) else version)
         return self._seen
 
@@ -155,7 +160,7 @@ class RegisterChannel(HttpChannel):
                 raise Definite(f"the read before the cas failed: {error.error}") from None
         self._seen = None
         if seen.value != old:
-            raise AnsweredNo("the value differs", seen.value)
+            raise AnsweredNo("the value differs from the expected one", seen.value)
         return seen.version
 
 
@@ -191,7 +196,7 @@ class QueueChannel(HttpChannel):
             return value
         if method.name == "acknowledge":
             if self._delivery is None:
-                raise Definite("nothing was delivered")
+                raise Definite("there is no message to acknowledge, because this client has not dequeued one")
             arguments = self._delivery
         return await super().ask(method, arguments)
 
@@ -214,7 +219,9 @@ class LogChannel(HttpChannel):
         try:
             return msgspec.convert(value, kind, strict=False)
         except msgspec.ValidationError:
-            raise unreadable(f"{self.source}: {shown(value)} is neither an offset nor a list of messages") from None
+            raise unreadable(
+                f"{self.source}: the result {shown(value)} is neither an offset nor a list of messages"
+            ) from None
 
 
 CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {

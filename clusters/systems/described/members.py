@@ -68,10 +68,12 @@ class Members:
         self.where = where = description.where("members")
         given, server = table(description.members, _MembersTable, where), description.server
         if server.compose is not None:
-            raise UsageError(f"{where} does not work with a compose file", "describe the server by image and start")
+            raise UsageError(
+                f"{where} does not work with a compose file", "use `image` and `start` in [server] instead of `compose`"
+            )
         if all(each is None for each in (given.announce, given.add, server.join, server.first)):
-            hint = "add a step announce or add, or a command join in [server]"
-            raise UsageError(f"{where} does not say how a node joins", hint)
+            hint = "add an `announce` or `add` step to [members], or a `join` command to [server]"
+            raise UsageError(f"{where} does not say how a node joins the cluster", hint)
         self._list = Question(given.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
         self.has_ids = isinstance(given.list, dict) and "id" in given.list
         known = [*OF_A_MEMBER, *[MEMBER_ID] * self.has_ids]
@@ -98,7 +100,9 @@ class Members:
             if name := _node_in(places["node"].read_item(item, values), nodes):
                 found[name] = places["id"].read_item(item, values)
         if len(found) < max(1, len(nodes) - 1):
-            raise unreadable(f"{self.where} list names {len(found)} of {len(nodes)} nodes: {shown(listed)}")
+            raise unreadable(
+                f"{self.where} list: the member list contains only {len(found)} of {len(nodes)} nodes: {shown(listed)}"
+            )
         return found
 
     async def remove(self, node: Node) -> None:
@@ -111,7 +115,7 @@ class Members:
             if node.name in ids:
                 agreed.discard(asked.name)
                 await self._remove(self._about(node, asked, ids))
-                raise OSError("it still lists the member")
+                raise OSError(f"its member list still contains {node.name}")
             if asked is not node:
                 agreed.add(asked.name)
             if len(agreed) <= len(self._host.nodes) // 2:
@@ -139,7 +143,10 @@ class Members:
                 return
             except _Ended:
                 continue
-        raise ClusterError(f"{self.where}: the server of {node.name} exits when it joins", await log_tail(node))
+        raise ClusterError(
+            f"{self.where}: the server of {node.name} exited each time it tried to join the cluster",
+            await log_tail(node),
+        )
 
     async def _is_member(self, node: Node) -> bool:
         listed: set[str] = set()
@@ -155,9 +162,9 @@ class Members:
 
     async def _require_joined(self, node: Node, asked: Node) -> None:
         if node.name not in await self.ids(asked):
-            raise OSError("it does not list the new member")
+            raise OSError(f"its member list does not contain the new member {node.name}")
         if not await self._host.ready(node):
-            raise OSError(f"it lists the new member, but ready does not succeed on {node.name}")
+            raise OSError(f"its member list contains the new member, but the `ready` check fails on {node.name}")
 
     def _about(self, member: Node, asked: Node, ids: Values) -> Values:
         about = self._description.member_values(self._host.values(member))
@@ -191,8 +198,13 @@ class Members:
                 break
             await asyncio.sleep(POLL_S)
         told = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
-        hint = "check this request. kingslayer repeats it: if a repetition gets another status, add that to `ok`"
-        raise ClusterError(f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. {told}", hint)
+        hint = (
+            "check the requests in [members]. kingslayer retries them, "
+            "so if the server answers a repeated request with a different status, add that status to `ok`"
+        )
+        raise ClusterError(
+            f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {told}", hint
+        )
 
 
 class _NotYet(Exception):

@@ -81,8 +81,8 @@ class Operation:
             self._whole = Place(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
         has_id = self._fields is None or "id" in self._fields or "client" in self.request.placeholders
         if method.struct is Grant and not has_id:
-            hint = 'say where the id stands, as in result = { id = "/lease" }, or send {client} as the owner'
-            raise UsageError(f"{where} does not say where the response has the id of the grant", hint)
+            hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
+            raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
 
     def result(self, reply: Reply, values: Values) -> Any:
         """Return the result in a reply that says that the operation happened."""
@@ -108,7 +108,8 @@ def operations_of(
     required = [name for name in methods_of(facet) if name not in (BUILT_IN.get(facet), "cas")]
     if set(required) - set(methods):
         raise UsageError(
-            f"{where}: a streaming method cannot be described as an HTTP request", "write a client program for it"
+            f"{where}: {facet} has a streaming operation, which cannot be described as an HTTP request",
+            f"write a client program for {facet}",
         )
     if facet == "register":
         methods[CREATE] = methods["cas"]
@@ -129,10 +130,12 @@ def _check_cas(raw: Mapping[str, Any], where: str) -> None:
     """Check that the requests of a register agree on how it compares."""
     used, has_version = names_in(raw.get("cas")), bool(_remembered("cas", raw))
     if CREATE in raw and "cas" not in raw:
-        raise UsageError(f"{where} has {CREATE}, but no cas", f"add cas, or leave out {CREATE}")
+        raise UsageError(f"{where} has `{CREATE}`, but no `cas` request", f"add a `cas` request, or remove `{CREATE}`")
     if OLD_VERSION in used and not has_version:
         hint = 'give its location in the response, as in read = { request = "GET /{key}", version = "/version" }'
-        raise UsageError(f"{where} cas sends {{{OLD_VERSION}}}, but read has no version", hint)
+        raise UsageError(
+            f"{where} cas sends {{{OLD_VERSION}}}, but the `read` request does not say where to find the version", hint
+        )
     if has_version and "cas" in raw and used.isdisjoint(("old", OLD_VERSION)):
         raise UsageError(f"{where} cas does not send the version that read returns", f"send it as {{{OLD_VERSION}}}")
 
@@ -154,11 +157,16 @@ def _further_places(method: Method, given: _OperationTable, known: Collection[st
     for owner, keys in FURTHER.items():
         for key in (key for key in keys if getattr(given, key) is not None):
             if owner != method.name:
-                raise UsageError(f"{where} has {key}, which only a {owner} has", "leave it out")
+                raise UsageError(
+                    f"{where} has the key `{key}`, which is allowed only in a `{owner}` request", f"remove `{key}`"
+                )
             if isinstance(text := getattr(given, key), str):
                 places[key] = Place(text, known, f"{where} {key}", is_stored=key in ("observed", "message"))
     if ("offset" in places) != ("message" in places):
-        raise UsageError(f"{where} needs both offset and message", 'write offset = "/offset", message = "/value"')
+        raise UsageError(
+            f"{where} has only one of the keys `offset` and `message`, but needs both",
+            'write offset = "/offset", message = "/value"',
+        )
     return places
 
 

@@ -28,7 +28,9 @@ NEXT_S: Final = 0.02
 LAST_WORDS_S: Final = 0.5
 """How long to wait for the exit code and the error output of a program that has ended."""
 
-PROTOCOL: Final = "print one JSON line for each request, and all else to stderr: see docs/reference-client-program.md"
+PROTOCOL: Final = (
+    "print one JSON line for each request, and everything else to stderr: see docs/reference-client-program.md"
+)
 
 
 class Command(NamedTuple):
@@ -165,7 +167,10 @@ class _Process(asyncio.SubprocessProtocol):
             if self._broken is None:
                 await self._report_end()
         except OSError as error:
-            self._break(f"cannot be started: {error.strerror}", "check that it is a program for this machine")
+            self._break(
+                f"cannot be started: {error.strerror}",
+                "check that the file is an executable that can run on this machine",
+            )
         finally:
             self.end()
             command.end()
@@ -181,7 +186,7 @@ class _Process(asyncio.SubprocessProtocol):
         code = self._transport.get_returncode()
         how = f"ended with exit code {code}" if code is None or code >= 0 else f"was killed by signal {-code}"
         said = self._stderr.decode(errors="replace").strip()
-        hint = 'let it answer {"type": "info"} after an error, and go on'
+        hint = 'after an error, the program should answer {"type": "info"} and keep running'
         self._break("closed its stdout" if code is None else how, f"{hint}. Its stderr:\n{said}" if said else hint)
 
 
@@ -238,7 +243,9 @@ class ProgramChannel:
             self._process = process
         except Unsupported:
             what = f"{self.source} does not support the facet {self._facet}"
-            raise ContractError(what, "remove it from facets") from None
+            raise ContractError(
+                what, f"implement it in the program, or remove {self._facet} from `facets` in [client]"
+            ) from None
         finally:
             if self._process is None:
                 self._starting.leave(request, process)
@@ -265,7 +272,10 @@ class ProgramChannel:
         while True:
             items = await self.call("next", {"wait_s": NEXT_S}) or []
             if not isinstance(items, list):
-                raise ContractError(f"{self.source}: the result of next is {shown(items)}", "answer with a list")
+                raise ContractError(
+                    f"{self.source} answered the request `next` with {shown(items)}, which is not a list",
+                    "make the program answer `next` with a list of items",
+                )
             for item in items:
                 yield item
             if not items:
@@ -274,7 +284,7 @@ class ProgramChannel:
     async def call(self, name: str, arguments: Arguments) -> Any:
         """Send one request, and return the value of its answer, or msgspec.UNSET. It raises what `ask` does."""
         if self._process is None:
-            raise Definite("the client is not open")
+            raise Definite("the request was not sent, because the client program is not running")
         tell("request", line := self._line(name, arguments))
         tell("answer", answer := await self._process.ask(line))
         return result_of(answer)

@@ -82,9 +82,9 @@ class Request:
         self.port = int(line[2] or table.port or defaults.port or 0)
         if not 0 < self.port < 1 << 16:
             hint = f'write "{self._verb} :7000{self._path}", or set port in [client]'
-            raise UsageError(f"{where} has no port from 1 to 65535", hint)
+            raise UsageError(f"{where} needs a port between 1 and 65535", hint)
         if sum(body is not None for body in (table.json, table.form, table.body)) > 1:
-            raise UsageError(f"{where} has more than one of json, form and body", "keep one of them")
+            raise UsageError(f"{where} has more than one of the keys `json`, `form` and `body`", "keep one of them")
         self._headers = _headers(table, defaults, where)
         self._rules = _rules(table, defaults, where)
         self._redirect = Place(table.redirect or defaults.redirect or f"{HEADER}Location", known, f"{where} redirect")
@@ -161,7 +161,7 @@ class Place:
                 return msgspec.UNSET
             if reply.may_be_cut and not _is_json(reply.body):
                 raise Indefinite(f"no complete reply: {told(reply)}") from None
-            what = f"{self._where}: nothing can be read at {self._place or 'the body'} in the answer {told(reply)}"
+            what = f"{self._where}: cannot read {self._place or 'the body'} from the response {told(reply)}"
             raise unreadable(what) from None
 
     def read_item(self, item: Any, values: Values) -> Any:
@@ -169,14 +169,14 @@ class Place:
         try:
             return self._decoded(self._walk(item, values))
         except (LookupError, TypeError, ValueError, RecursionError):
-            raise unreadable(f"{self._where}: nothing can be read at {self._place} in the item {shown(item)}") from None
+            raise unreadable(f"{self._where}: cannot read {self._place} from the list item {shown(item)}") from None
 
     def _find(self, reply: Reply, values: Values) -> Any:
         if self._place.startswith(HEADER):
             return reply.headers[self._place.removeprefix(HEADER).strip().lower()]
         if not self._place:
             if reply.may_be_cut and not reply.body:
-                raise ValueError("an empty body is not a proof that there is no value")
+                raise ValueError("the body is empty, but the response may have been truncated")
             is_text = self._is_stored or self._encoding or not _is_json(reply.body)
             return reply.body.decode().strip() if is_text else msgspec.json.decode(reply.body)
         return self._walk(msgspec.json.decode(reply.body), values)
@@ -205,9 +205,12 @@ def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping
     headers = {name.title(): text for name, text in (defaults.headers | table.headers).items()}
     for name, text in headers.items():
         if not _HEADER_NAME.fullmatch(name) or text != _one_line(text):
-            raise UsageError(f"{where}: the header {name!r} cannot be sent", "give a plain name, and one line of text")
+            raise UsageError(
+                f"{where}: the header {name!r} has an invalid name or value",
+                "use a valid HTTP header name, and a value without line breaks",
+            )
         if name in ("Host", "Content-Length", "Transfer-Encoding"):
-            raise UsageError(f"{where}: kingslayer sets the header {name} itself", "leave it out")
+            raise UsageError(f"{where}: kingslayer sets the header {name} itself", f"remove {name} from `headers`")
     if table.json is not None:
         headers.setdefault("Content-Type", "application/json")
     if table.form is not None:
@@ -231,9 +234,12 @@ def _listed(table: HttpDefaults, where: str) -> list[_Rule]:
         for answer in [] if given is None else given if isinstance(given, list) else [given]:
             if not (found := _ANSWER.fullmatch(str(answer))):
                 hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
-                raise UsageError(f"{where}: {answer!r} under {outcome} is not a valid answer", hint)
+                raise UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", hint)
             if (other := rules.setdefault((int(found[1]), (found[2] or "").encode()), outcome)) != outcome:
-                raise UsageError(f"{where}: {answer!r} is under both {other} and {outcome}", "keep one of them")
+                raise UsageError(
+                    f"{where}: the response {answer!r} is listed under both `{other}` and `{outcome}`",
+                    "remove it from one of the two lists",
+                )
     return [_Rule(*answer, outcome) for answer, outcome in rules.items()]
 
 

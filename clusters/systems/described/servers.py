@@ -57,16 +57,21 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     server, where = description.server, description.where("server")
     if server.start is None and server.image is None and server.compose is None:
         raise UsageError(
-            f"{where} needs one of the keys start, image and compose", 'add start = "./server --listen {ip}:7000"'
+            f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
         )
     for key, others in {"compose": ("start", "first", "join", "image", "files"), "image": ("files",)}.items():
         if getattr(server, key) is not None and (more := [other for other in others if getattr(server, other)]):
-            raise UsageError(f"{where} has both {key} and {more[0]}", f"leave {more[0]} out")
+            raise UsageError(
+                f"{where} has both `{key}` and `{more[0]}`, which cannot be combined", f"remove `{more[0]}`"
+            )
     if server.services and server.compose is None:
-        raise UsageError(f"{where} has services, but no compose", 'add compose = "compose.yaml"')
+        raise UsageError(f"{where} has `services`, but names no compose file", 'add compose = "compose.yaml"')
     for name in server.config:
         if not name or Path(name).is_absolute() or ".." in Path(name).parts:
-            raise UsageError(f"{where} config: {name!r} is not in the node's folder", "give a relative path")
+            raise UsageError(
+                f"{where} config: the path {name!r} is not inside the node's folder",
+                "give a relative path without `..`",
+            )
     for key in ("env", "config"):
         templates.check(list(getattr(server, key).values()), description.placeholders, f"{where} {key}")
     for key in ("image", "files"):
@@ -97,7 +102,7 @@ class ProgramServers:
         for name in (templates.fill(each, chosen) for each in description.server.files):
             if not (path := description.folder / name).exists():
                 where = description.where("server", "files")
-                raise UsageError(f"{where}: there is no {name}", f"paths are relative to {description.folder}")
+                raise UsageError(f"{where}: {name} does not exist", f"paths are relative to {description.folder}")
             self.paths.append(path.resolve())
         for key, (program, *arguments) in self._commands.items():
             self._install(templates.fill(program, chosen), description.where("server", key))
@@ -149,7 +154,10 @@ class ImageServers:
         self.paths = [self._image.folder]
         self.builds = {"image": self._image.id}
         if not (self._commands or self._image.entrypoint or self._image.command):
-            raise UsageError(f"{description.where('server')} lacks start", "add it: the image has no command")
+            raise UsageError(
+                f"{description.where('server')} needs `start`, because the image has no ENTRYPOINT or CMD",
+                "set `start` to the command that starts the server",
+            )
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """See Servers. A command that begins with a flag is for the image's own program."""

@@ -61,10 +61,13 @@ class Status:
         known = description.placeholders
         self._request = Request(given, description.client, known, where) if given.request else None
         if given.role is None if given.request else description.client.program is None:
-            raise UsageError(f"{where} needs request and role", 'add request = "GET :7000/status" and role = "/role"')
+            raise UsageError(
+                f"{where} needs the keys `request` and `role`", 'add request = "GET :7000/status" and role = "/role"'
+            )
         if given.atomic and given.request and given.term is None:
             raise UsageError(
-                f"{where} is atomic, but has no term", 'give its location in the response, as in term = "/term"'
+                f"{where} has atomic = true, but no `term`",
+                'give the location of the term in the response, as in term = "/term"',
             )
         texts = {"role": given.role, "term": given.term, "leader": given.leader}
         templates.check(given.id, known, f"{where} id")
@@ -92,7 +95,8 @@ class Status:
             term = msgspec.convert(said.get("term"), int | None, strict=False)
         except msgspec.ValidationError:
             raise ContractError(
-                f"{self.where}: the term {shown(said['term'])} is not an integer", "correct term"
+                f"{self.where}: the term {shown(said['term'])} is not an integer",
+                "check that `term` gives the location of the term in the response",
             ) from None
         leader = self.name_of(said.get("leader"))
         return NodeStatus(self._role(said.get("role")), term, leader, atomic=self._table.atomic)
@@ -118,15 +122,21 @@ class Status:
             return self._names.get(str(leader))  # 0 or -1 may stand for nobody
         if (name := node_named(str(leader), self._nodes)) is None:
             hint = 'say how the server names its nodes, as in id = "{index}"'
-            raise ContractError(f"{self.where}: the leader {shown(leader)} is not the name or address of a node", hint)
+            raise ContractError(
+                f"{self.where}: the server reports the leader {shown(leader)}, "
+                "which is not the name or address of a node",
+                hint,
+            )
         return name
 
     def _role(self, role: Any) -> str:
         text = role if isinstance(role, str) else shown(role)
         found = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
         if found is None:
-            hint = f'say what it is, as in roles = {{ {shown(text)} = "follower" }}'
-            raise ContractError(f"{self.where}: the role {shown(role)} is not known", hint)
+            hint = f'map it to a known role, as in roles = {{ {shown(text)} = "follower" }}'
+            raise ContractError(
+                f"{self.where}: the server reports the role {shown(role)}, which kingslayer does not know", hint
+            )
         return found
 
     async def _by_http(self, request: Request, node: Node) -> Mapping[str, Any]:
@@ -145,7 +155,9 @@ class Status:
             said = await channel.call("status", {})
             if not isinstance(said, dict):
                 raise ContractError(
-                    f"{channel.source}: the status is {shown(said or None)}", "answer with role, term and leader"
+                    f"{channel.source} answered the request `status` with {shown(said or None)}, "
+                    "which is not a JSON object",
+                    "make the program answer with an object that has the fields role, term and leader",
                 )
             self._idle.setdefault(node.name, channel)
             return said

@@ -108,7 +108,7 @@ async def succeed(request: Request, values: Values) -> Reply:
     finally:
         await connection.close()
     if outcome != "ok":
-        raise OSError(f"the answer is {told(reply)}")
+        raise OSError(f"the server answered {told(reply)}")
     return reply
 
 
@@ -155,5 +155,5 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
         if process is not None:
             await process.wait()
     if process.returncode:
-        raise OSError(f"exit code {process.returncode}: {shown(errors + output)}")
+        raise OSError(f"the command failed with exit code {process.returncode}: {shown(errors + output)}")
     return _answer(output)

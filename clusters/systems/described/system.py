@@ -104,7 +104,10 @@ class DescribedSystem:
         if self._upgrades is not None:
             self.next_version, self.may_go_back = self._upgrades.next_version, self._upgrades.may_go_back
         elif upgrade_to:
-            raise UsageError(f"{description.file} cannot use --upgrade-to", "add the table [upgrade] to it")
+            raise UsageError(
+                f"--upgrade-to needs an [upgrade] table, but {description.file} has none",
+                "add the table [upgrade], or leave out --upgrade-to",
+            )
 
     @property
     def nodes(self) -> Sequence[Node]:
@@ -140,8 +143,11 @@ class DescribedSystem:
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. A failure shows how a server was started, because a wrong command is its most usual cause."""
         if self.node_count not in (None, len(nodes)):
-            what = f"{self._compose.where} has {self.node_count} services, and the run has {len(nodes)} nodes"
-            raise UsageError(what, f"ask for {self.node_count} nodes, or list some of the services under services")
+            what = f"{self._compose.where} has {self.node_count} services, but the run has {len(nodes)} nodes"
+            raise UsageError(
+                what,
+                f"ask for {self.node_count} nodes, or list the services that are nodes under `services` in [server]",
+            )
         self.nodes, self.builds = nodes, self._servers.builds
         self._contacts, self.upgraded = {}, set()
         try:
@@ -179,7 +185,7 @@ class DescribedSystem:
 
     async def _require_all_listed(self, node: Node) -> None:
         if missing := {each.name for each in self._nodes} - await self.members(node):
-            raise OSError(f"it does not list {', '.join(missing)}")
+            raise OSError(f"the member list does not contain {', '.join(missing)}")
 
     def _how_started(self, node: Node) -> str:
         """Return further lines for a hint: the command of a node, and advice if all peers are in one word."""
@@ -188,7 +194,8 @@ class DescribedSystem:
         for name in ("peers", "others"):
             if self.description.server.separator.isspace() and values[name] in argv and len(values[name].split()) > 1:
                 lines.append(
-                    f"{{{name}}} is one word, whatever the separator is; {{{name}:words}} gives separate words"
+                    f"{{{name}}} is passed as one argument, even if it contains spaces; "
+                    f"use {{{name}:words}} for separate arguments"
                 )
         return "\n".join(lines)
 
@@ -270,17 +277,23 @@ class DescribedSystem:
                     await step(values)
                 return
             except OSError as error:
-                why = f"{key} did not succeed within {description.server.timeout_s:g} s: {str(error) or 'no answer'}"
+                why = (
+                    f"the `{key}` step did not succeed within {description.server.timeout_s:g} s: "
+                    f"{str(error) or 'no answer'}"
+                )
             is_late = loop.time() >= end_s
             if await node.state() == "dead":
                 if self._launch(node).restarts and not is_late:
                     await self.start(node)
                 else:
-                    why, is_late = f"the server ended{await _exit_code(node)}", True
+                    why, is_late = f"the server process ended{await _exit_code(node)}", True
             if is_late:
                 hint = f"the server must stay in the foreground, and listen on {{ip}}; {await log_tail(node)}"
                 if description.server.compose is not None and not description.server.services:
-                    hint = f"if this service is not a server, list only the servers under services. Otherwise {hint}"
+                    hint = (
+                        "if this service is not a server, list only the servers under `services` in [server]. "
+                        f"Otherwise {hint}"
+                    )
                 raise ClusterError(f"{description.file}: {node.name}: {why}", hint)
             await asyncio.sleep(POLL_S)
 

@@ -51,7 +51,10 @@ def require_keys(raw: Any, known: Collection[str], required: Collection[str], wh
     for key in raw:
         require_known(key, known, f"{where} has an unknown key {key!r}")
     if missing := [key for key in required if key not in raw]:
-        raise UsageError(f"{where} lacks {', '.join(missing)}", f"add it: see {page}")
+        raise UsageError(
+            f"{where} lacks required keys: {', '.join(missing)}",
+            f"add them: see {page}",
+        )
 
 
 def require_known(word: str, known: Collection[str], message: str) -> None:

@@ -45,8 +45,11 @@ def check(template: Any, known: Collection[str], where: str) -> None:
             if found[2]:
                 require_known(found[2], known, f"{where} has an unknown placeholder {found[0]}")
             if found[3] == "words":
-                hint = f"write {' or '.join(LISTS)} as a word of its own in a command; `peer` may have several words"
-                raise UsageError(f"{where} cannot have {found[0]} in this place", hint)
+                hint = (
+                    f"write {' or '.join(LISTS)} as a separate argument of a command; `:words` works nowhere else. "
+                    "For several arguments per peer, put them into `peer`"
+                )
+                raise UsageError(f"{where} uses the placeholder {found[0]} where `:words` is not allowed", hint)
             if found[3]:
                 require_known(found[3], ENCODINGS, f"{where} has an unknown encoding in {found[0]}")
 
@@ -93,14 +96,18 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
     try:
         words = shlex.split(command.replace("\\\n", " ")) if isinstance(command, str) else command
     except ValueError as error:
-        raise UsageError(f"{where}: {str(error).lower()}", "close the quote, or write a list of words") from None
+        raise UsageError(
+            f"{where}: cannot split the command into arguments: {str(error).lower()}",
+            "close the quote, or write the command as a list of strings",
+        ) from None
     if not words or not words[0]:
         raise UsageError(f"{where} is empty", "give a program and its arguments")
     if any("\0" in word for word in words):
         raise UsageError(f"{where} has a NUL character", "remove it")
     if isinstance(command, str) and (operators := [word for word in words if _SHELL.fullmatch(word)]):
         raise UsageError(
-            f"{where} has {operators[0]}, but commands are not run by a shell", "put the commands into a script"
+            f"{where} uses the shell operator {operators[0]}, but commands are not run by a shell",
+            "put the commands into a script",
         )
     if re.match(r"\w+=", words[0]):
         raise UsageError(f"{where} begins with {words[0]}, but commands are not run by a shell", env_hint)

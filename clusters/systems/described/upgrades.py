@@ -43,10 +43,14 @@ class Upgrades:
         used = templates.names_in([server.start, server.image, server.env])
         if server.compose is not None or "version" not in used:
             hint = 'put {version} into start, image or env of [server], as in start = "./server-{version}"'
-            raise UsageError(f"{where} would restart the same version", hint)
+            raise UsageError(
+                f"{where} would restart the same version: the way the server starts does not depend on the version",
+                hint,
+            )
         if (following := wanted or given.to) and not re.fullmatch(VERSION, following):
             raise UsageError(
-                f"{where}: {following!r} is not a valid version", "give the value of {version} after the upgrade"
+                f"{where}: {following!r} is not a valid version",
+                "give the version to upgrade to, as it should replace {version} in [server]",
             )
         self.next_version, self.may_go_back = "" if following == version else following, given.may_go_back
         self._versions = sorted(filter(None, (version, self.next_version)), key=len, reverse=True)

@@ -44,7 +44,7 @@ async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
             if "has been compacted" not in str(error):
                 raise
             return {"compacted": revision}
-    raise OSError(f"revision {revision} is not compacted")
+    raise OSError(f"etcd accepted the compaction of revision {revision} twice, so the first one had no effect")
 
 
 async def defragment(etcd: Etcd, node: Node) -> dict[str, Any]:
@@ -71,11 +71,11 @@ async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
     told = await asyncio.gather(*(_ask(etcd, each, "maintenance/status") for each in nodes))
     by_id = {status["header"]["member_id"]: each for each, status in zip(nodes, told, strict=True)}
     if (leader := by_id.pop(told[0].get("leader"), None)) is None:
-        raise OSError("there is no leader")
+        raise OSError("there is no leader to transfer the leadership from")
     member, successor = next(iter(by_id.items()))
     await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=member)
     if (await _ask(etcd, successor, "maintenance/status")).get("leader") != member:
-        raise OSError(f"{successor.name} does not lead")
+        raise OSError(f"{successor.name} is not the leader after the leadership was transferred to it")
     return {"from": leader.name, "to": successor.name}
 
 
@@ -94,7 +94,7 @@ async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> 
     await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
     alarms = [each["alarm"] for each in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
     if alarms != wanted:
-        raise OSError(f"its alarms are {alarms}")
+        raise OSError(f"etcd reports the alarms {alarms}, but {wanted} was expected")
     return {"alarms": alarms}
 
 

@@ -44,4 +44,6 @@ async def enable_authentication(address: str) -> None:
         await post(address, "auth/role/grant", {"name": USER, "perm": _ALL_KEYS})
         await post(address, "auth/enable", {})
     except (OSError, OpError) as error:
-        raise ClusterError(f"etcd did not enable authentication: {error}", "run again, or without auth=on") from error
+        raise ClusterError(
+            f"etcd did not enable authentication: {error}", "try again, or run without the option auth=on"
+        ) from error

@@ -31,7 +31,7 @@ class EtcdKeyspace(LeasedConnection):
         send = self.effect if any(isinstance(part, Put | Delete) for part in parts) else self.look
         reply = kv.txn_reply(await send(kv.TXN, kv.txn_request(compares, then)))
         if not reply.succeeded:
-            raise Definite("a key has another revision")
+            raise Definite("the transaction's comparison failed: a key has another revision than expected")
         seen = map(_entries, reply.seen)
         answers = [replace(part, entries=next(seen)) if isinstance(part, Range | Delete) else part for part in parts]
         return Committed(reply.revision, answers), [replace(each, entries=next(seen)) for each in old]

@@ -40,7 +40,7 @@ class EtcdLock(LeasedConnection):
             Indefinite: the lease may have been renewed.
         """
         if grant.ttl_s is not None and ttl_s > grant.ttl_s:
-            raise Definite(f"etcd renews this lease for {grant.ttl_s:g} s, as it was granted, and no longer")
+            raise Definite(f"etcd can renew this lease for its original TTL of {grant.ttl_s:g} s, but no longer")
         return await self.prolong(grant.id["lease"])
 
     async def is_held(self, grant: Grant) -> bool:
@@ -63,7 +63,7 @@ class EtcdLockService(EtcdLock):
         try:
             granted = kv.first(await self.look(kv.RANGE, kv.range_request(held, revision=revision)))
         except Definite as reason:
-            raise Indefinite(f"granted, but its token could not be read: {reason.error}") from None
+            raise Indefinite(f"the lock was granted, but its fencing token could not be read: {reason.error}") from None
         identity = {"lease": lease, "key": held.decode()}
         token = None if granted is None else granted.create_revision
         return Grant(key, identity, token, ttl_s=ttl, ended=granted is None)
@@ -72,7 +72,7 @@ class EtcdLockService(EtcdLock):
         """Take the lock if the queue is empty. A client that joins the queue after this look makes this one wait."""
         first = kv.first(await self.look(kv.RANGE, kv.first_request(_name(key) + b"/")))
         if first is not None:
-            raise Held("another client holds it", observed={"token": first.create_revision})
+            raise Held("another client holds the lock", observed={"token": first.create_revision})
         return await self.acquire(key, ttl_s)
 
     async def release(self, grant: Grant) -> bool:
@@ -110,7 +110,7 @@ class EtcdLockRecipe(EtcdLock):
         reply = kv.txn_reply(await self.effect(kv.TXN, request))
         if not reply.succeeded:
             ((holder,),) = reply.seen
-            raise Held("another client holds it", observed={"token": holder.create_revision})
+            raise Held("another client holds the lock", observed={"token": holder.create_revision})
         return Grant(key, {"lease": lease, "key": name.decode()}, reply.revision, ttl_s=ttl)
 
 

@@ -105,7 +105,7 @@ async def members_of(asked: Node) -> list[_Member]:
         reply = await get(asked.ip, PEER_PORT, "/members", timeout_s=MEMBERS_TIMEOUT_S)
         return msgspec.json.decode(reply, type=list[_Member])
     except (OSError, msgspec.DecodeError) as error:
-        what = f"{asked.name}: etcd does not tell its members: {error}"
+        what = f"{asked.name}: cannot get the member list from etcd: {error}"
         raise ClusterError(what, "run again; if this happens again, see the node's log") from error
 
 

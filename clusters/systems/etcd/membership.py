@@ -52,7 +52,7 @@ class EtcdMembership(Connection):
         try:
             metrics = (await get(host, int(port), "/metrics", timeout_s=METRICS_TIMEOUT_S)).decode()
         except OSError as error:
-            raise Definite(f"{self._address}: no metrics: {error}") from None
+            raise Definite(f"{self._address}: cannot read etcd's metrics: {error}") from None
         healthy = {peer: active != "0" for peer, active in _PEER.findall(metrics)}
         itself, pending = _ITSELF.search(metrics), _PENDING.search(metrics)
         load = {itself[1]: float(pending[1])} if itself and pending else {}
@@ -81,7 +81,7 @@ class EtcdMembership(Connection):
     async def _find(self, name: str) -> wire.ClusterMember:
         found = next((each for each in await self._members() if _name(each) == name), None)
         if found is None:
-            raise Definite(f"{name} is not a member")
+            raise Definite(f"{name} is not a member of the cluster")
         return found
 
     async def _members(self) -> list[wire.ClusterMember]:

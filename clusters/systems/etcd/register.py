@@ -46,7 +46,7 @@ class EtcdRegister(Connection):
         reply = kv.txn_reply(await self.effect(kv.TXN, kv.txn_request([compare], [change], [kv.get(name)])))
         if not reply.succeeded:
             (found,) = reply.seen
-            raise Definite("the value differs", observed=_value(found[0] if found else None))
+            raise Definite("the value differs from the expected one", observed=_value(found[0] if found else None))
 
 
 def _value(found: kv.KeyValue | None) -> Any:

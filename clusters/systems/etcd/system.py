@@ -146,7 +146,9 @@ class Etcd(MemberChanges, UpgradeSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         if self.chosen["fsync"] == "off" and not self.is_at_least(3, 5):
-            raise UsageError(f"etcd {self.version} cannot run without fsync", "choose version 3.5 or later")
+            raise UsageError(
+                f"etcd {self.version} does not support the option fsync=off", "choose version 3.5 or later"
+            )
         self._has_users = self.chosen["auth"] == "on"
         self._access: dict[tuple[str, str], Access] = {}  # by node and user: a token is lost when its node restarts
         if self.chosen["settings"] == SMALL:

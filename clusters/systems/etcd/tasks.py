@@ -110,7 +110,7 @@ class EtcdTasks(LeasedConnection):
         for found in fitting[:CANDIDATES_MAX]:
             if claim := await self._take(found, worker, claims=found.record.claims + 1):
                 return claim
-        raise Definite("other workers were faster")
+        raise Definite("other workers claimed the available tasks first")
 
     async def complete(self, claim: Claim, result: Any) -> None:
         """Store the result."""

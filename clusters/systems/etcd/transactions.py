@@ -28,5 +28,5 @@ class EtcdTransactions(Connection):
             unchanged = [kv.unchanged(names[key], at[0].mod_revision if at else 0) for key, at in seen.items()]
             puts = [kv.put(names[key], msgspec.json.encode(value)) for key, value in changes.items()]
             if not kv.txn_reply(await self.effect(kv.TXN, kv.txn_request(unchanged, puts))).succeeded:
-                raise Definite("another transaction has changed a key meanwhile")
+                raise Definite("another transaction changed a key after this transaction had read it")
         return answers

@@ -139,7 +139,7 @@ class _Watching:
         try:
             await self._call.write(request)
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            raise Definite(f"the stream is broken: {error}") from None
+            raise Definite(f"cannot send on the watch stream: {error}") from None
 
     async def _next(self) -> wire.WatchReply:
         reply = await self._replies.get()

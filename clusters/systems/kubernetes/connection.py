@@ -176,7 +176,7 @@ class Connection:
         except asyncio.IncompleteReadError:
             raise Definite("the server ended the watch") from None
         except OSError as error:
-            raise Definite(f"the watch has no connection: {str(error) or 'not in time'}") from None
+            raise Definite(f"the watch has no connection: {str(error) or 'no answer in time'}") from None
 
 
 async def _connect(address: str) -> _Streams:

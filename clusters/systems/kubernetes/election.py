@@ -77,7 +77,7 @@ class KubernetesElection(Connection):
         if lease is None or _leadership(lease) != leadership:
             return False
         if not await self._store(election, lease, lease["spec"] | fields):
-            raise Definite("the Lease was changed after it was read")
+            raise Definite("the Lease object was changed between the read and the update")
         return True
 
     async def _store(self, election: str, old: Object | None, spec: Object) -> bool:

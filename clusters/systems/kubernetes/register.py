@@ -39,9 +39,9 @@ class KubernetesRegister(Connection):
         """Set `new` where the value is `old`, by the resourceVersion of a read that is consistent in either mode."""
         found = await self.get(f"{CONFIG_MAPS}/{_name(key)}")
         if encode(value := value_of(found)) != encode(old):
-            raise Definite("the value differs", observed=value)
+            raise Definite("the value differs from the expected one", observed=value)
         if not await self.replace(CONFIG_MAPS, found, config_map(_name(key), {"value": new})):
-            raise Definite("the value was changed after it was read")
+            raise Definite("the value was changed between the read and the conditional write")
 
 
 def _name(key: Any) -> str:

@@ -54,7 +54,11 @@ class Kubernetes(ServerSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         if options.get("image"):
             hint = "copy kube-apiserver out of the image, and give it as --binary"
-            raise UsageError("Kubernetes cannot run from an image, because its etcd is not in it", hint)
+            raise UsageError(
+                "Kubernetes cannot run from an image, because the API server needs etcd, "
+                "which the image does not contain",
+                hint,
+            )
         super().__init__(version, options)
         self._etcd = Etcd()
 

@@ -50,9 +50,11 @@ class KubernetesWatch(Connection):
             async with aclosing(self.events(CONFIG_MAPS, version_of(listed), fieldSelector=selector)) as events:
                 kind, removed = await anext(events)
         except Definite as error:
-            raise Indefinite(f"deleted at an unknown revision: {error.error}") from None
+            raise Indefinite(
+                f"the key was deleted at an unknown revision, because the watch failed: {error.error}"
+            ) from None
         if kind != "DELETED":
-            raise Indefinite(f"deleted at an unknown revision: the next event is {kind}")
+            raise Indefinite(f"the key was deleted at an unknown revision: the next watch event is {kind}, not DELETED")
         return version_of(removed)
 
     async def revision(self) -> int:
@@ -61,7 +63,9 @@ class KubernetesWatch(Connection):
 
     async def compact(self, revision: int) -> None:
         """Refuse: the API has no such request."""
-        raise Definite("the API server drops old changes by itself", observed={"from": 1})
+        raise Definite(
+            "Kubernetes has no compaction request: the API server drops old changes by itself", observed={"from": 1}
+        )
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch from a revision; without one, list and then watch."""

@@ -41,14 +41,14 @@ class MemoryMembership(MemoryConnection):
 
     async def leave(self, name: str) -> Any:
         if any(replica.node.name == name for replica in self._replicas.all):
-            raise Definite(f"{name} is a node, which cannot leave")
+            raise Definite(f"{name} is a node of this run, and the memory system cannot remove such a member")
         return result(*await self._command(lambda: ("member", "remove", self._id_of(name))))["id"]
 
     def _id_of(self, name: str) -> Any:
         for member in members_of(self._replica.machine.members.now):
             if member.name == name:
                 return member.id
-        raise Definite(f"{name} is not a member")
+        raise Definite(f"{name} is not a member of the cluster")
 
     async def _runs(self) -> None:
         """Wait while the node is paused; a dead one refuses."""

@@ -75,7 +75,7 @@ class Memory:
         options = options or {}
         bug = str(options.get("bug", ""))
         if bug and bug not in BUGS:
-            raise UsageError(f"memory has no bug {bug!r}", f"choose one of {', '.join(BUGS)}")
+            raise UsageError(f"the memory system has no bug named {bug!r}", f"choose one of {', '.join(BUGS)}")
         self.version = choose_version(version, self.info.versions, self.name)
         self.facets: Mapping[str, FacetFactory] = {name: partial(self._facet, name) for name in FACETS}
         self._bug = BUGS[bug] if bug else object
@@ -109,7 +109,9 @@ class Memory:
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         replica = self._replica(node)
         if replica.group is None:
-            raise ClusterError(f"{node.name} does not serve")
+            raise ClusterError(
+                f"{node.name} cannot serve requests, because it is not connected to a leader with a majority"
+            )
         digest = replica.machine.digest ^ replica.difference
         return NodeDigest(at=[replica.synced, replica.group.revision], digest=f"{digest:08x}")
 
@@ -133,5 +135,8 @@ def in_memory(system: str, node: Node) -> MemoryNode:
         UsageError: it belongs to another one.
     """
     if not isinstance(node, MemoryNode):
-        raise UsageError(f"{system} runs on the backend memory only", "leave --backend out, or give --backend memory")
+        raise UsageError(
+            f"the system {system} runs only on the simulated backend",
+            "leave --backend out, or give --backend simulated",
+        )
     return node

@@ -103,7 +103,7 @@ class Connection:
                 )
         except (nats.errors.Error, TimeoutError) as error:
             await _shut(client)
-            raise ConnectionError(f"{self._address}: no connection: {str(error) or 'not in time'}") from None
+            raise ConnectionError(f"{self._address}: no connection: {str(error) or 'no answer in time'}") from None
         except BaseException:
             await _shut(client)
             raise
@@ -145,7 +145,7 @@ class Connection:
             reply: Msg = asking.result()
             return reply
         except nats.errors.NoRespondersError:
-            raise Definite("nobody subscribes to this subject now") from None
+            raise Definite("NATS has no responders: nobody subscribes to the subject of this request") from None
         except nats.errors.Error as error:
             raise Indefinite(str(error)) from None
         finally:

@@ -30,13 +30,13 @@ class NatsLock(Connection, PolledLock):
         """Store a message if the lock is free."""
         data, revision = await self._read(key)
         if data:
-            raise Held("another client holds it")
+            raise Held("another client holds the lock")
         number = secrets.token_hex(8)
         try:
             token = await self._store(key, number.encode(), revision, ttl_s)
         except Refused as refused:
             if refused.code in WRONG_LAST_SEQUENCES:
-                raise Held("another client was faster") from None
+                raise Held("another client took the lock first") from None
             raise
         return Grant(key, number, token, math.ceil(ttl_s))
 

@@ -94,7 +94,7 @@ class MemberChanges(ServerSystem):
             self._leaving.remove(node.name)
         if await node.state() == "dead":
             await self.start(node)
-        await self._ask_others(node, has_joined, f"{node.name} did not become a member with all data")
+        await self._ask_others(node, has_joined, f"{node.name} did not join the cluster and catch up")
 
     async def members(self, node: Node) -> frozenset[str]:
         """See HasMembership.
@@ -121,13 +121,16 @@ class MemberChanges(ServerSystem):
         own = await _meta(node)
         leader = next((each for each in self.nodes if each.name == self.node_of(peer_id(own.leader))), None)
         if leader is None:
-            raise OSError("it knows no leader")
+            raise OSError(f"{node.name} knows no JetStream meta leader")
         told = await _meta(leader)
         servers = {told.leader, *(each.name for each in told.replicas)}
         if told.leader != own.leader or len(servers) != own.cluster_size:
-            raise OSError(f"it counts {own.cluster_size} members, and its leader lists {', '.join(sorted(servers))}")
+            raise OSError(
+                f"{node.name} and its leader disagree about the cluster: "
+                f"{node.name} counts {own.cluster_size} members, and the leader lists {', '.join(sorted(servers))}"
+            )
         if strangers := servers.difference(*self.servers.values()):  # a new leader may not know the name of a dead one
-            raise OSError(f"its leader lists {', '.join(sorted(strangers))}")
+            raise OSError(f"the leader lists unknown servers: {', '.join(sorted(strangers))}")
         return servers
 
     async def _call(self, address: str, subject: str, question: Any) -> Any:
@@ -152,7 +155,7 @@ class MemberChanges(ServerSystem):
                         try:
                             if await is_done(other):
                                 return
-                            reason = f"{other.name} does not confirm it"
+                            reason = f"{other.name} has not confirmed the change"
                         except (OpError, OSError) as error:  # a TimeoutError is an OSError
                             reason = f"{other.name}: {str(error) or 'no answer in time'}"
                         await asyncio.sleep(POLL_S)

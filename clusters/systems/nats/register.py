@@ -50,7 +50,7 @@ class NatsRegister(Connection):
         """
         value, revision = await self._read(key)
         if encode(value) != encode(old):
-            raise Definite("the value differs, or differed a moment ago")
+            raise Definite("the value differs from the expected one, according to a read that may be stale")
         await self.publish(
             subject_of("register", key), encode(new).ljust(self.padding_bytes), {EXPECTED: str(revision)}
         )

@@ -103,7 +103,10 @@ class Nats(MemberChanges, UpgradeSystem):
         if not self.is_at_least(2, 11):
             del self.facets["lock"]
         if self.chosen["fsync"] == "on" and not self.is_at_least(2, 10):
-            raise UsageError(f"NATS {self.version} cannot flush every write", "choose version 2.10 or later")
+            raise UsageError(
+                f"NATS {self.version} cannot flush every write to disk, which the option fsync=on requires",
+                "choose version 2.10 or later",
+            )
         if self.chosen["settings"] == SMALL:
             self.drawn = dict(SHORT_LIVED)
         self.actions = {"move-leader": Nats._move_leader}
@@ -178,7 +181,7 @@ class Nats(MemberChanges, UpgradeSystem):
         accounts = msgspec.json.decode(reply, type=dict[str, dict[str, _Group]])
         groups = [group for account in accounts.values() for name, group in account.items() if name.startswith("S-")]
         if len(groups) != 1:
-            raise OSError(f"{node.name}: it has {len(groups)} streams, not one")
+            raise OSError(f"{node.name} reports {len(groups)} JetStream streams, but exactly one was expected")
         group = groups[0]
         role = _ROLES.get(group.state, "candidate")
         return NodeStatus(role, group.term, self.node_of(group.leader), group.applied)
@@ -188,7 +191,7 @@ class Nats(MemberChanges, UpgradeSystem):
         details = msgspec.json.decode(reply, type=_JetStream)
         streams = [stream for account in details.accounts for stream in account.streams if stream.name == STREAM]
         if not streams:
-            raise OSError(f"{node.name}: it has no replica of the stream yet")
+            raise OSError(f"{node.name} has no replica of the JetStream stream yet")
         cluster = streams[0].cluster if len(self.servers) > 1 else None
         leader = self.node_of(peer_id(cluster.leader)) if cluster else node.name
         return NodeStatus("leader" if leader == node.name else "follower", None, leader)
@@ -200,7 +203,7 @@ class Nats(MemberChanges, UpgradeSystem):
     async def _move_leader(self, node: Node) -> dict[str, Any]:
         """Let the stream's leader step down, and wait until this node names another one."""
         if (before := (await self.status(node)).leader) is None:
-            raise OSError("there is no leader")
+            raise OSError("there is no leader to transfer the leadership from")
         connection = self.load("connection", "Connection")(self.address(node))
         try:
             async with asyncio.timeout(BUCKET_TIMEOUT_S):
@@ -237,7 +240,7 @@ class Nats(MemberChanges, UpgradeSystem):
         if "lock" in self.facets:
             stream["allow_msg_ttl"] = True
         connection = self.load("connection", "Connection")(self.address(nodes[0]))
-        last = "it does not answer"
+        last = "the server does not answer"
         try:
             async with asyncio.timeout(HEALTHY_TIMEOUT_S):
                 while True:
@@ -253,7 +256,7 @@ class Nats(MemberChanges, UpgradeSystem):
                         last = str(error) or last
                         await asyncio.sleep(POLL_S)
         except TimeoutError:
-            what = f"NATS {self.version}: no bucket within {HEALTHY_TIMEOUT_S:g} s: {last}"
+            what = f"NATS {self.version}: the key-value bucket was not ready within {HEALTHY_TIMEOUT_S:g} s: {last}"
             raise ClusterError(what, "see the servers' logs") from None
         finally:
             await connection.close()

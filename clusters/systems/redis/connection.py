@@ -50,7 +50,7 @@ class Connection:
                 await connection.connect()  # type: ignore[no-untyped-call]
         except (RedisError, TimeoutError) as error:
             await connection.disconnect(nowait=True)
-            raise ConnectionError(f"{host}:{port}: no connection: {str(error) or 'not in time'}") from None
+            raise ConnectionError(f"{host}:{port}: no connection: {str(error) or 'no answer in time'}") from None
         except BaseException:
             await connection.disconnect(nowait=True)
             raise
@@ -121,7 +121,7 @@ class MasterConnection:
         finally:
             await self._sentinel.close()
         if not found:
-            raise ConnectionError("the Sentinel knows no master")
+            raise ConnectionError("Redis Sentinel does not know a master")
         host, port = (part.decode() if isinstance(part, bytes) else str(part) for part in found)
         master = Connection(host, int(port))
         await master.open()
@@ -144,7 +144,7 @@ class MasterConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {error or 'not in time'}") from None
+                raise Definite(f"no connection: {error or 'no answer in time'}") from None
         assert self._master is not None
         done = False
         try:

@@ -32,7 +32,7 @@ class RedisLock(MasterConnection, PolledLock):
         """Set the key if it does not exist."""
         number = secrets.token_hex(8)
         if await self.command("SET", name_of(key), number, "NX", "PX", milliseconds(ttl_s)) is None:
-            raise Held("another client holds it")
+            raise Held("another client holds the lock")
         return Grant(key, number)
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:

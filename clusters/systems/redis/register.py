@@ -34,4 +34,4 @@ class RedisRegister(MasterConnection):
         """Set `new` where the value is `old`. If it is not, the same script returns the value."""
         done, seen = await self.command("EVAL", _CAS, 1, _encode(key), _encode(old), _encode(new))
         if not done:
-            raise Definite("the value differs", observed=msgspec.json.decode(seen))
+            raise Definite("the value differs from the expected one", observed=msgspec.json.decode(seen))

@@ -75,7 +75,7 @@ class Redis(UpgradeSystem):
         async def complete(node: Node) -> bool:
             return await self.ready(node) and await _knows_all(node, len(nodes) - 1)
 
-        await self.wait(nodes, complete, "find the others", SERVING_TIMEOUT_S)
+        await self.wait(nodes, complete, "discover the other nodes", SERVING_TIMEOUT_S)
 
     def beside(self, node: Node) -> Sequence[str]:
         """Return the arguments of the node's Sentinel."""

@@ -48,7 +48,7 @@ class RedlockLock(PolledLock):
         opened = await asyncio.gather(*(each.open() for each in self._connections), return_exceptions=True)
         failed = [error for error in opened if error is not None]
         if len(opened) - len(failed) < self._majority:
-            raise ConnectionError(f"no connection to a majority: {failed[0]}")
+            raise ConnectionError(f"no connection to a majority of the Redis servers: {failed[0]}")
 
     async def close(self) -> None:
         """Disconnect. The keys live on until their time is over."""
@@ -72,15 +72,15 @@ class RedlockLock(PolledLock):
         await self._ask("EVAL", RELEASE, 1, name_of(key), number)
         silent = replies.count(_UNKNOWN)
         if silent and granted + silent >= self._majority:
-            raise Indefinite(f"{granted} of {len(replies)} granted it, {silent} did not answer")
-        raise Held(f"{granted} of {len(replies)} granted it")
+            raise Indefinite(f"{granted} of {len(replies)} servers granted the lock, and {silent} did not answer")
+        raise Held(f"the lock was not acquired in time from a majority: {granted} of {len(replies)} servers granted it")
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Give the key a new time to live where it still has the grant's value."""
         started = time.monotonic()
         replies = await self._ask("EVAL", EXTEND, 1, name_of(grant.key), grant.id, milliseconds(ttl_s))
         if time.monotonic() - started >= ttl_s * (1 - DRIFT_RATIO) - DRIFT_MIN_S:
-            raise Indefinite("a majority answered only after the new time to live was over")
+            raise Indefinite("extending the lock took so long that its new TTL may already have expired")
         return self._decide(replies)
 
     async def release(self, grant: Grant) -> bool:
@@ -106,7 +106,10 @@ class RedlockLock(PolledLock):
             return True
         if len(replies) - known.count(False) < self._majority:
             return False
-        raise Indefinite(f"{sum(known)} of {len(replies)} said yes, {len(replies) - len(known)} did not answer")
+        raise Indefinite(
+            f"no majority either way: {sum(known)} of {len(replies)} servers confirmed the request, "
+            f"and {len(replies) - len(known)} did not answer"
+        )
 
     async def _ask(self, *words: str | bytes | int) -> list[Any]:
         """Send a command to every server, once; return each reply, or _UNKNOWN where there was none."""

@@ -95,7 +95,10 @@ class Program:
         """
         image, what = unpack_image(name), f"the image {name}"
         if not (command := self.from_image(image)):
-            raise UsageError(f"{what} has no {self.names[0]} on its PATH", "make the server its ENTRYPOINT")
+            raise UsageError(
+                f"{what} has no {self.names[0]} on its PATH",
+                "put the server on the image's PATH, or make it the image's ENTRYPOINT",
+            )
         version = self._version(f"{command[0]} of {what}", _ask_in(what, image.id, (*command, *self.question)))
         root = Root(str(image.folder), image.workdir, volumes=image.volumes)
         installed = Installed((image.folder,), command, image.environment, root)
@@ -119,8 +122,13 @@ class Program:
         if found := re.search(f"{self.answer}({self.version})", told):
             return found[1]
         said = repr(told.strip().partition("\n")[0][:QUOTE_CHARS_MAX]) if told.strip() else "nothing"
-        message = f"{what} is not {self.names[0]}, or does not start: to {' '.join(self.question)} it says {said}"
-        raise UsageError(message, "give a build of this system's server, or describe it as a system of your own")
+        message = (
+            f"{what} is not {self.names[0]}, or does not start: when run with {' '.join(self.question)}, "
+            f"it printed {said}"
+        )
+        raise UsageError(
+            message, f"give a build of {self.names[0]}; to test a different server, write a description file for it"
+        )
 
 
 @functools.cache
@@ -129,7 +137,7 @@ def _ask_here(what: str, digest: str, argv: Sequence[str], variables: Sequence[t
     try:
         return _output(what, argv, {"PATH": os.environ.get("PATH", os.defpath), **dict(variables)})
     except OSError as error:
-        hint = f"it must run on this machine, which is {os.uname().machine}"
+        hint = f"give a build that can run on this machine, whose architecture is {os.uname().machine}"
         raise UsageError(f"{what} does not start: {error.strerror}", hint) from error
 
 
@@ -141,7 +149,7 @@ def _ask_in(what: str, image: str, argv: Sequence[str], paths: Sequence[Path] = 
             copy_into(created, "/", [*map(str, paths)])
             return _output(what, ["docker", "start", "--attach", created], os.environ)
     except SourceError as error:
-        raise UsageError(f"{what} does not start: {error}", "try it with docker run") from error
+        raise UsageError(f"{what} does not start: {error}", "start it yourself with docker run to see why") from error
 
 
 def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
@@ -156,7 +164,7 @@ def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
         try:
             code = process.wait(ASK_LIMIT_S)
         except subprocess.TimeoutExpired:
-            hint = "give a build of this system's server: it prints its version and ends"
+            hint = "check that this is the system's server: when asked for its version, it must print it and exit"
             raise UsageError(f"{what} did not print its version within {ASK_LIMIT_S:g} s", hint) from None
         finally:
             with contextlib.suppress(ProcessLookupError):

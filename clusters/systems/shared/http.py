@@ -73,7 +73,9 @@ async def get(address: str, port: int, path: str, *, timeout_s: float, headers: 
         finally:
             client.transport.close()
     if reply.status != 200:
-        raise OSError(f"{where}: {reply.status} {reply.reason}: {reply.body[:100].decode(errors='replace')}")
+        raise OSError(
+            f"{where} answered HTTP {reply.status} {reply.reason}: {reply.body[:100].decode(errors='replace')}"
+        )
     return reply.body
 
 
@@ -91,7 +93,7 @@ async def download(address: str, method: str, path: str, body: bytes = b"", head
     finally:
         await connection.close()
     if reply.status != 200:
-        raise OSError(f"{address}{path}: {reply.status}: {reply.body[:200].decode(errors='replace')}")
+        raise OSError(f"{address}{path} answered HTTP {reply.status}: {reply.body[:200].decode(errors='replace')}")
     return reply.body
 
 
@@ -144,7 +146,7 @@ class HttpConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise Definite(f"no connection: {str(error) or 'not in time'}") from None
+                raise Definite(f"no connection: {str(error) or 'no answer in time'}") from None
         assert self._client is not None
         usable = False
         try:
@@ -257,7 +259,9 @@ class _Client(asyncio.Protocol):
 
     def _require_bounded(self, size: int, before: int = 0) -> None:
         if not 0 <= size <= self._bytes_max - before:
-            raise ValueError(f"{size} bytes are announced, and {self._bytes_max} are allowed in all")
+            raise ValueError(
+                f"the server announced {size} bytes, and the limit for the whole body is {self._bytes_max}"
+            )
 
 
 def _after(received: bytearray, mark: bytes) -> int | None:
@@ -265,7 +269,7 @@ def _after(received: bytearray, mark: bytes) -> int | None:
     if (at := received.find(mark, 0, HEAD_BYTES_MAX)) >= 0:
         return at + len(mark)
     if len(received) >= HEAD_BYTES_MAX:
-        raise ValueError(f"its head has more than {HEAD_BYTES_MAX} bytes")
+        raise ValueError(f"the headers are longer than {HEAD_BYTES_MAX} bytes")
     return None
 
 

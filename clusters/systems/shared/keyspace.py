@@ -27,7 +27,7 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
     entries = {entry.key: entry for entry in before}
     for part in parts:
         if isinstance(part, Compare) and part.revision != (entries[part.key].revision if part.key in entries else 0):
-            raise Definite("a key has another revision")
+            raise Definite("the transaction's comparison failed: a key has another revision than expected")
     answers, changes = list[Part](), dict[str, Put | None]()
     for part in parts:
         if isinstance(part, Put):

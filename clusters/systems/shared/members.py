@@ -52,7 +52,7 @@ class MemberSystem(ServerSystem):
         async def look(facet: Any) -> bool:
             return bool(await names_of(facet, node))
 
-        return await self.ask(self.others(node), look, f"nobody tells whether {node.name} is a member")
+        return await self.ask(self.others(node), look, f"no other node said whether {node.name} is a member")
 
     def others(self, node: Node) -> list[Node]:
         """Return all nodes but this one."""
@@ -95,10 +95,15 @@ async def erase(node: Node, command: Sequence[str] = ()) -> None:
     if not await _dies(node):
         await node.signal(SIGKILL)
         if not await _dies(node):
-            raise ClusterError(f"{node.name}: its server survived SIGKILL", "see what the process is waiting for")
+            raise ClusterError(
+                f"{node.name}: its server survived SIGKILL",
+                "check whether the process is stuck in the kernel, for example on disk I/O",
+            )
     code, output = await node.run(command or ["rm", "-rf", f"{node.folder}/{DATA}"])
     if code:
-        raise ClusterError(f"{node.name}: cannot delete its data: {output.strip()}", "see the folder's permissions")
+        raise ClusterError(
+            f"{node.name}: cannot delete its data: {output.strip()}", f"check the permissions of {node.folder}"
+        )
 
 
 async def _dies(node: Node) -> bool:

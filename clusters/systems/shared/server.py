@@ -135,7 +135,7 @@ class ServerSystem(ABC):
     async def start(self, node: Node) -> None:
         """See System."""
         if node.name not in self.commands:
-            raise InternalError(f"{node.name}: started before the cluster was booted")
+            raise InternalError(f"{node.name}: start() was called before the cluster was booted")
         installed = self.installed_on(node)
         argv = [*installed.command, *self.commands[node.name][len(self.installed.command) :]]
         beside = [*installed.command, *more] if (more := self.beside(node)) else []
@@ -205,10 +205,10 @@ class ServerSystem(ABC):
                         if await reached(node):
                             return
                     if await node.state() == "dead":
-                        raise await self._failed(node, what, "its server ended")
+                        raise await self._failed(node, what, "the server process ended")
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            reason = f"not within {timeout_s:g} s (its server is {await node.state()})"
+            reason = f"timed out after {timeout_s:g} s (the server is {await node.state()})"
             raise await self._failed(node, what, reason) from None
 
     async def _failed(self, node: Node, what: str, reason: str) -> ClusterError:

@@ -34,8 +34,12 @@ class UpgradeSystem(ServerSystem):
             self.next_version = self._next.version
             self.builds |= {f"next {kind}": digest for kind, digest in self._next.builds.items()}
             if not self.can_upgrade_to(self.next_version):
-                what = f"{self.title} {self.version} cannot be upgraded to {self.next_version} node by node"
-                raise UsageError(what, "start with the release before that one")
+                what = f"{self.title} {self.version} does not support a rolling upgrade to {self.next_version}"
+                raise UsageError(
+                    what,
+                    f"start from the release series just before {self.next_version}, "
+                    "or choose another version with --upgrade-to",
+                )
         self.may_go_back = bool(self.next_version) and numbers(self.next_version)[:2] == numbers(self.version)[:2]
 
     def can_upgrade_to(self, version: str) -> bool:

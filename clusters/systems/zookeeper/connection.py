@@ -87,7 +87,7 @@ class Connection:
         )
         for reply in replies[:-1]:
             if isinstance(reply, BaseException) or reply not in ([True], path):
-                raise Definite(f"before the read: {reply}")
+                raise Definite(f"the sync or barrier request before the read failed: {reply}")
         found = replies[-1]
         if isinstance(found, Refused) and found.code == NO_NODE:
             return None

@@ -80,7 +80,10 @@ class Jars(Program):
         top = path.resolve().parents[1] if path.suffix == ".sh" else path
         jar = path if path.suffix == ".jar" and path.is_file() else _server_jar(top, *_JAR_FOLDERS)
         if jar is None:
-            raise UsageError(f"{path} has no jar of ZooKeeper", "give the jar, or the folder of a distribution")
+            raise UsageError(
+                f"no ZooKeeper server jar was found at {path}",
+                "give the path of the jar, or the folder of a ZooKeeper distribution",
+            )
         sources = _class_path(jar.absolute())
         places = [Path(str(number), source.name) for number, source in enumerate(sources)]
 

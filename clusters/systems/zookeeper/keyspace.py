@@ -48,7 +48,7 @@ class ZooKeeperKeyspace(Sessions):
                 steps.append(Create(_path(key), encode(put.value), OPEN_ACL_UNSAFE, flags))
         results, revision = await session.stamped(Transaction(steps))
         if any(isinstance(result, Exception) for result in results):
-            raise Definite("another transaction has changed a key meanwhile")
+            raise Definite("another transaction changed a key after this transaction had read it")
         return Committed(revision, replay(parts, before, revision)[0]) if changes else Committed(clock.mzxid, answers)
 
 

@@ -45,7 +45,7 @@ class ZooKeeperLeases(Sessions):
                 raise
             replies = await session.call(Transaction([Delete(path, -1), create]))
             if replies != [True, path]:
-                raise Indefinite(f"the key's node was not replaced: {replies}") from None
+                raise Indefinite(f"the transaction that replaces the key's znode failed: {replies}") from None
 
     async def read(self, key: str) -> Any:
         """Read the value linearizably."""

@@ -37,7 +37,7 @@ def ensemble_in(reply: str) -> Ensemble:
         OSError: it names none, because the server does not serve.
     """
     if not (version := re.search(r"^version=([0-9a-f]+)$", reply, re.MULTILINE)):
-        raise OSError(f"it does not report its members: {reply.strip()[:100]}")
+        raise OSError(f"the server's answer to `conf` has no member list: {reply.strip()[:100]}")
     servers = re.findall(r"^server\.(\d+)=([^:]+):", reply, re.MULTILINE)
     return Ensemble({ip: int(number) for number, ip in servers}, int(version[1], 16))
 
@@ -95,7 +95,9 @@ class MemberChanges(ServerSystem):
 
         It gets a new number. With the old one, its empty disk could count in a majority of an old configuration.
         """
-        numbers = (await self._ask_others(node, self.ensemble, f"nobody tells whether {node.name} is a member")).numbers
+        numbers = (
+            await self._ask_others(node, self.ensemble, f"no other node said whether {node.name} is a member")
+        ).numbers
         if node.ip not in numbers:
             numbers[node.ip] = self._new_number(numbers)
             await node.signal(SIGKILL)
@@ -131,7 +133,8 @@ class MemberChanges(ServerSystem):
         """
         if not self.replaces_nodes:
             raise UsageError(
-                f"{what}: ZooKeeper started without reconfigEnabled", "use a run with --nemesis membership"
+                f"{what}: ZooKeeper was started without reconfigEnabled",
+                "run with --nemesis membership, which turns this setting on",
             )
         reason = "there is no other node"
         end_s = time.monotonic() + CHANGE_TIMEOUT_S

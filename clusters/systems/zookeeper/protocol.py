@@ -134,9 +134,11 @@ class Session(asyncio.Protocol):
                 reply, _ = Connect.deserialize(await self._greeting, 0)
         except BaseException as error:
             self._greeting.cancel()
-            self._lose("no session")
+            self._lose("no session was established")
             if isinstance(error, TimeoutError):
-                raise ConnectionError(f"{address}: no session within {OPEN_TIMEOUT_S:g} s") from None
+                raise ConnectionError(
+                    f"{address}: no session was established with ZooKeeper within {OPEN_TIMEOUT_S:g} s"
+                ) from None
             raise
         if reply.time_out <= 0:
             self._lose("the session has expired")
@@ -206,10 +208,10 @@ class Session(asyncio.Protocol):
                 try:
                     await self.ping()
                 except OpError as error:
-                    raise Definite(f"lost the connection while waiting: {error.error}") from None
+                    raise Definite(f"lost the connection while waiting for a watch event: {error.error}") from None
                 continue
             if event is None:
-                raise Definite(f"lost the connection while waiting: {self.lost}")
+                raise Definite(f"lost the connection while waiting for a watch event: {self.lost}")
             return event
 
     async def end(self) -> None:
@@ -238,7 +240,7 @@ class Session(asyncio.Protocol):
         while len(self._buffer) >= _NUMBER.size:
             (length,) = _NUMBER.unpack_from(self._buffer)
             if not 0 <= length <= REPLY_BYTES_MAX:
-                self._lose(f"a reply of {length} bytes")
+                self._lose(f"the server announced a reply with an invalid length of {length} bytes")
                 return
             if len(self._buffer) < _NUMBER.size + length:
                 return

@@ -62,7 +62,10 @@ class ZooKeeperRegister(Connection):
             except Refused as refused:
                 if refused.code != NODE_EXISTS:
                     raise
-        raise Definite("the key's node was neither there nor could it be created")
+        raise Definite(
+            "the write kept racing with other clients: the key's znode was missing for the update, "
+            "but existed for the create"
+        )
 
     async def cas(self, key: Any, old: Any, new: Any) -> None:
         """Set `new` where the value is `old`, by the version of a read.
@@ -90,5 +93,5 @@ class ZooKeeperRegister(Connection):
         except (OpError, ValueError):
             confirmed = False
         if confirmed is True:
-            raise Definite("the value differs", observed=decode(data))
-        raise Definite("the value differs, or differed a moment ago")
+            raise Definite("the value differs from the expected one", observed=decode(data))
+        raise Definite("the value differs from the expected one, according to a read that may be stale")

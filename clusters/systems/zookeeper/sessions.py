@@ -53,11 +53,13 @@ class Sessions(Connection):
         try:
             await session.open(self._address, ttl_s)
         except OSError as error:
-            raise Definite(f"no session: {error}") from None
+            raise Definite(f"cannot create a session: {error}") from None
         number, password = session.identity
         if session.timeout_s < ttl_s - 0.001:
             session.abort()
-            raise Definite(f"ZooKeeper lets a session live for {session.timeout_s:g} s, not {ttl_s:g} s")
+            raise Definite(
+                f"ZooKeeper lets a session live for only {session.timeout_s:g} s, not the requested {ttl_s:g} s"
+            )
         self._held[number] = session
         return {"session": number, "password": password.hex(), "ttl_s": session.timeout_s}, session
 
@@ -83,7 +85,7 @@ class Sessions(Connection):
                     if refused.code != NODE_EXISTS:
                         raise
                     if not wait:
-                        raise Held("another client holds it") from None
+                        raise Held(f"another client holds the ephemeral znode {path}") from None
                 await _until_removed(session, path, session.timeout_s / PINGS_PER_TTL)
         except Definite:
             await self._end_idle(id_)
@@ -106,7 +108,7 @@ class Sessions(Connection):
         except Definite as error:
             raise Indefinite(error.error) from None
         if agreed != [True]:
-            raise Indefinite(f"no majority has agreed: {agreed}")
+            raise Indefinite(f"a quorum did not confirm the empty transaction that serves as a barrier: {agreed}")
         return True
 
     async def session(self, id_: Id) -> Session | None:
@@ -165,7 +167,7 @@ class Sessions(Connection):
                     await self._catch_up()
                 continue
             except OSError as error:
-                raise Indefinite(f"no answer: {error}") from None
+                raise Indefinite(f"no answer when reconnecting to the session: {error}") from None
             self._held[number] = session
             return session
         return None
@@ -183,7 +185,7 @@ class Sessions(Connection):
             await session.open(self._address, SESSION_S)
             await session.end()
         except (OSError, OpError) as error:
-            raise Indefinite(f"no answer: {error}") from None
+            raise Indefinite(f"no answer when checking whether the session has expired: {error}") from None
         finally:
             session.abort()
 
@@ -201,5 +203,5 @@ async def _until_removed(session: Session, path: str, ping_s: float) -> None:
             return
         raise
     except OpError as error:
-        raise Definite(f"lost the connection while waiting: {error.error}") from None
+        raise Definite(f"lost the connection while waiting for {path} to be deleted: {error.error}") from None
     await session.next_event(ping_s)

@@ -121,7 +121,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
     async def running_version(self, node: Node) -> str:
         """See HasUpgrades."""
         if (told := _field(await _ask(node.ip, "srvr"), "Zookeeper version")) is None:
-            raise OSError("it does not serve")
+            raise OSError(f"{node.name} does not report its version, because it is not serving requests")
         return told.partition("-")[0]
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
@@ -137,7 +137,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         stored = dict(line.split(": ") for line in (await _ask(node.ip, "hash")).splitlines() if ": " in line)
         zxid = at["zxid"] if at is not None else next(reversed(stored), None)
         if zxid not in stored:
-            raise OSError(f"{node.name}: no digest of its tree after transaction {zxid}")
+            raise OSError(f"{node.name} has no digest of its data tree for transaction {zxid}")
         return NodeDigest(at={"zxid": zxid}, digest=stored[zxid])
 
     async def ensemble(self, node: Node) -> Ensemble:
@@ -202,7 +202,7 @@ async def _ask(ip: str, word: str) -> str:
         finally:
             writer.close()
     if word == "srvr":
-        raise OSError(f"{ip}: {word}: the answer is cut off: {reply[:100]!r}")
+        raise OSError(f"{ip}: the answer to the command `{word}` is cut off: {reply[:100]!r}")
     return reply
 
 

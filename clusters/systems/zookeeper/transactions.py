@@ -35,5 +35,5 @@ class ZooKeeperTransactions(Connection):
             else:
                 steps.append(CheckVersion(path, found[1].version))
         if any(isinstance(result, Exception) for result in await session.call(Transaction(steps))):
-            raise Definite("another transaction has changed a key meanwhile")
+            raise Definite("another transaction changed a key after this transaction had read it")
         return answers

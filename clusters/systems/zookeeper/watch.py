@@ -75,7 +75,9 @@ class ZooKeeperWatch(Connection):
                     await _make_folders(session, path)
                 elif refused.code != NODE_EXISTS:
                     raise
-        raise Definite(f"other clients created and deleted the key {WRITE_TRIES_MAX} times meanwhile")
+        raise Definite(
+            f"the write failed {WRITE_TRIES_MAX} times, because other clients kept creating and deleting the key"
+        )
 
     async def delete(self, key: str) -> int | None:
         """Remove the key's node. The reply contains the id of the transaction."""
@@ -96,12 +98,12 @@ class ZooKeeperWatch(Connection):
         except OpError as error:
             raise Definite(error.error) from None
         if agreed != [True]:
-            raise Definite(f"no majority has agreed: {agreed}")
+            raise Definite(f"a quorum did not confirm the empty transaction that serves as a barrier: {agreed}")
         return zxid
 
     async def compact(self, revision: int) -> None:
         """Refuse: there is nothing to drop."""
-        raise Definite("ZooKeeper keeps no changes")
+        raise Definite("ZooKeeper keeps no history of changes, so there is nothing to compact")
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Yield every change from now on, without its value.
@@ -110,7 +112,9 @@ class ZooKeeperWatch(Connection):
             Definite: `start` is not None, the connection was lost, or this ZooKeeper is older than 3.9.
         """
         if start is not None:
-            raise Definite("ZooKeeper keeps no changes: a watch begins now", observed=FROM_NOW)
+            raise Definite(
+                "ZooKeeper keeps no history of changes, so a watch cannot start at a given revision", observed=FROM_NOW
+            )
         folder = _folder(prefix.rpartition("/")[0].split("/") if "/" in prefix else [])
         session = await self._begin(folder)
         while True:
@@ -118,7 +122,9 @@ class ZooKeeperWatch(Connection):
             if event.kind not in (CREATED, DELETED, CHANGED):
                 continue
             if event.zxid <= 0:
-                raise Definite("ZooKeeper reports an event without its transaction: it is older than 3.9")
+                raise Definite(
+                    "the watch event has no transaction id (zxid), which ZooKeeper sends only from version 3.9 on"
+                )
             key = _key(event.path)
             if key is not None and (key.startswith(prefix) or not event.path.startswith(f"{folder}/")):
                 yield Change(key, event.zxid, None if event.kind == DELETED else UNSET)
@@ -168,7 +174,7 @@ async def _make_folders(session: Session, path: str) -> None:
     asked = [session.send(Create(folder, b"", OPEN_ACL_UNSAFE, 0)) for folder in folders]
     for reply in await asyncio.gather(*asked, return_exceptions=True):
         if isinstance(reply, BaseException) and getattr(reply, "code", None) != NODE_EXISTS:
-            raise Definite(f"the folders of the key could not be created: {reply}")
+            raise Definite(f"the parent znodes of the key could not be created: {reply}")
 
 
 def _folder(names: Sequence[str]) -> str:

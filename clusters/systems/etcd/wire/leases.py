@@ -31,5 +31,5 @@ def lease_reply(reply: bytes) -> tuple[int, int]:
     """
     lease = last_integer(reply, 2)
     if not lease:
-        raise WireError("a lease without an id")
+        raise WireError("etcd's reply to a lease request has no lease id")
     return lease, last_integer(reply, 3)

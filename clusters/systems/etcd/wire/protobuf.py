@@ -25,7 +25,7 @@ class WireError(ValueError):
 def varint(value: int) -> bytes:
     """Return an unsigned integer of at most 64 bits as a varint."""
     if not 0 <= value < 1 << _INT64_BITS:
-        raise WireError(f"{value} is not an unsigned integer of 64 bits")
+        raise WireError(f"cannot encode {value} as a protobuf varint: it is not an unsigned 64-bit integer")
     if value < 0x80:
         return bytes((value,))
     encoded = bytearray()
@@ -54,7 +54,7 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
         tag, at = _read_varint(data, at)
         number, kind = tag >> 3, tag & 7
         if number == 0:
-            raise WireError(f"field number 0 at byte {at}")
+            raise WireError(f"the protobuf message has the invalid field number 0 at byte {at}")
         if kind == _VARINT:
             value, at = _read_varint(data, at)
             yield number, value
@@ -64,9 +64,11 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
         elif kind in (_FIXED64, _FIXED32):
             size = 8 if kind == _FIXED64 else 4
         else:
-            raise WireError(f"wire type {kind} at byte {at}")
+            raise WireError(f"the protobuf message has the unsupported wire type {kind} at byte {at}")
         if at + size > len(data):
-            raise WireError(f"field {number} wants {size} bytes at byte {at} of {len(data)}")
+            raise WireError(
+                f"the protobuf message is truncated: field {number} needs {size} bytes at byte {at} of {len(data)}"
+            )
         yield number, data[at : at + size]
         at += size
 
@@ -82,7 +84,7 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
                 break
             return value, place + 1
         shift += 7
-    raise WireError(f"a varint at byte {at} of {len(data)} does not end")
+    raise WireError(f"the protobuf varint at byte {at} of {len(data)} is truncated or too long")
 
 
 def message(value: int | bytes) -> bytes:
@@ -92,7 +94,7 @@ def message(value: int | bytes) -> bytes:
         WireError: it is an integer.
     """
     if isinstance(value, int):
-        raise WireError("an integer where a message should be")
+        raise WireError("a protobuf field holds an integer where a message or bytes were expected")
     return value
 
 
