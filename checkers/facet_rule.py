@@ -68,7 +68,10 @@ class FacetRule:
             kept = len(answers) - len(broken)
             if broken and kept < max(TRUSTED, len(broken) + 1):
                 times = f"{len(broken)} of {len(answers)} times"
-                message = f"{method} of the system returned {broken[0].returned!r}, and broke its rule {times}"
+                message = (
+                    f"{method} of the system returned {broken[0].returned!r}, which is not a valid result; "
+                    f"it returned an invalid result {times}"
+                )
                 raise ContractError(
                     message, f"{self._rule}; if your client already does that, the bug is in the system itself"
                 )

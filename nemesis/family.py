@@ -127,7 +127,7 @@ class Family:
     def why_impossible(self, backend: Backend, system: System) -> str:
         """Return why this backend and system cannot have its faults; empty if they can."""
         if self.role:
-            return "only a library or a job queue can have it"
+            return "it applies only to tests of a library or a job queue"
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):
@@ -162,10 +162,12 @@ class Family:
             decoded = msgspec.convert(params, self.params)
         except msgspec.ValidationError as error:
             fields = ", ".join(self.params.__struct_fields__)
-            raise UsageError(f"parameters of {self.name}: {error}", f"its parameters are: {fields}") from error
+            raise UsageError(
+                f"the parameters of {self.name} are invalid: {error}", f"its parameters are: {fields}"
+            ) from error
         if strange := decoded.named().difference(nodes):
             names = ", ".join(sorted(strange))
-            message = f"{self.name} names {names}, which is not in the cluster"
+            message = f"the fault {self.name} names nodes that are not in the cluster: {names}"
             raise UsageError(message, f"the nodes are {', '.join(nodes)}")
         return decoded
 
@@ -179,13 +181,13 @@ class Family:
             if missing := set(self.uses).intersection(missing_parts(node)):
                 parts = " and ".join(sorted(missing))
                 message = f"the fault `{self.name}` is not available: {name} was started without support for {parts}"
-                raise UsageError(message, "use another --backend, or remove it from the faults")
+                raise UsageError(message, "use another --backend, or remove this fault from --nemesis")
         return self.build(group, self.check(params, group.relays if self.needs_relays else group.nodes))
 
     def check_count(self, count: int) -> None:
         """Raise UsageError if `count` nodes are too few for this family."""
         if count < self.nodes_min:
             raise UsageError(
-                f"{self.name} needs {self.nodes_min} nodes, but the cluster has {count}",
+                f"the fault {self.name} needs at least {self.nodes_min} nodes, but the cluster has {count}",
                 f"use more nodes, or remove {self.name} from --nemesis",
             )

@@ -110,7 +110,8 @@ async def require_running(nodes: Mapping[str, BasicNode], names: Collection[str]
     before = await states(nodes, names)
     if idle := [f"{name} is {state}" for name, state in before.items() if state != "running"]:
         raise NothingToHit(
-            f"nothing to hit: {'; '.join(idle)} before the fault", "did it crash? look at its log in the run's folder"
+            f"the fault needs running nodes, but {'; '.join(idle)} before the fault begins",
+            "did the node crash? look at its log in the run's folder",
         )
 
 
@@ -127,7 +128,7 @@ async def restart_dead(group: NodeGroup[BasicNode], names: Collection[str]) -> d
     """
     dead = [name for name, state in (await states(group.nodes, names)).items() if state == "dead"]
     await every((group.restart(name) for name in dead), "restart")
-    found = await wait_states(group.nodes, names, {"running", "dead"}, "still paused after the restart")
+    found = await wait_states(group.nodes, names, {"running", "dead"}, "nodes are still paused after the restart")
     return {"states": found, "restarted": dead}
 
 

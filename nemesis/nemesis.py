@@ -101,7 +101,7 @@ class Nemesis:
         finally:
             if is_over:
                 self._over.add(call.key)
-        raise InternalError(f"the nemesis was asked for {call.f!r}")
+        raise InternalError(f"the nemesis does not support the operation {call.f!r}")
 
     async def close(self) -> None:
         """Do nothing. The runner calls `heal_all`, since its errors matter."""
@@ -136,7 +136,9 @@ class Nemesis:
 
     async def _await(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
         if self._watcher is None:
-            raise InternalError("the nemesis has no watcher for moments")
+            raise InternalError(
+                "a fault waits for a cluster event, but the nemesis was created without an event watcher"
+            )
         await self._ranks_in(value.get("episode", 0))
         within_s = value["within_s"]
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})
@@ -154,7 +156,7 @@ class Nemesis:
 
     async def _inject(self, number: int, value: dict[str, Any]) -> dict[str, Any]:
         if number in self._active:
-            raise InternalError(f"fault {number} is active already")
+            raise InternalError(f"fault {number} cannot be injected, because it is already active")
         each = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
         params = renamed(params, await self._ranks_in(value.get("episode", 0)))
@@ -170,7 +172,7 @@ class Nemesis:
         each = each.given(params)
         for key, other in self._active.items():
             if common := conflict(each, nodes, other.family, other.nodes):
-                raise Definite(f"fault {key} ({other.family.name}) is active and holds {common}")
+                raise Definite(f"fault {key} ({other.family.name}) is still active, and also affects {common}")
         active = self._active[number] = _Active(each, fault, nodes, asyncio.get_running_loop().time(), each.effects)
         try:
             resolved = await fault.inject()

@@ -38,9 +38,9 @@ class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if any(not 0 <= getattr(self, name) <= 0.9 for name in ("loss", "duplicate", "reorder", "corrupt")):
-            raise ValueError("loss, duplicate, reorder and corrupt must be probabilities of at most 0.9")
+            raise ValueError("loss, duplicate, reorder and corrupt must each be a probability between 0 and 0.9")
         if not 0 <= self.jitter_ms <= self.delay_ms <= DELAY_MS_MAX:
-            raise ValueError("delay_ms must be at most 10000, and jitter_ms at most delay_ms")
+            raise ValueError("delay_ms must be between 0 and 10000, and jitter_ms must be between 0 and delay_ms")
         if self.reorder and not self.delay_ms - self.jitter_ms:
             raise ValueError("reorder needs a delay_ms above jitter_ms, since packets can only overtake delayed ones")
         if self.rate_kbit and not 64 <= self.rate_kbit <= 10_000_000:

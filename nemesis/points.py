@@ -248,7 +248,7 @@ class AtPoint:
         if self.hits:
             site = next(iter(self.hits.values())).site
             return decided | {"site": site} | ({"within_s": self._waits_s[site]} if site in self._waits_s else {})
-        what = f"a site that matches {params.pattern!r}" if params.pattern else "a site"
+        what = f"a failpoint that matches {params.pattern!r}" if params.pattern else "a failpoint"
         what = what if params.site in ("", ANY_SITE) else params.site
         what += " with a write that can be torn" if self._action == "tear" else ""
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
@@ -259,7 +259,7 @@ class AtPoint:
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead that should be. The agents have measured the holds."""
         killed = [name for name, hit in self.hits.items() if hit.action in DEADLY]
-        found = await wait_states(self._cluster.nodes, killed, {"dead"}, "not dead after the point")
+        found = await wait_states(self._cluster.nodes, killed, {"dead"}, "the servers did not all die at the failpoint")
         held = {name: f"held for {hit.held_ms:g} ms" for name, hit in self.hits.items()}
         return {"states": {name: f"{text}, then dead" if name in found else text for name, text in held.items()}}
 
@@ -292,7 +292,10 @@ class AtPoint:
     async def _look(self) -> list[Stage]:
         """Begin to watch the servers, and return what to wait for."""
         params = self._params
-        await every((points.watch(params.watched()) for points in self._points.values()), "watch for points")
+        await every(
+            (points.watch(params.watched()) for points in self._points.values()),
+            "could not start tracing the servers for failpoints",
+        )
         if params.site:
             return [Stage(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
@@ -322,7 +325,7 @@ class AtPoint:
         visits, start_s = await self._visits() if self._during == "start" else 0, None
         for stage in planned:
             arms = (points.arm(self._action, params.hold_ms, *stage[1:]) for points in self._points.values())
-            await every(arms, "arming of points")
+            await every(arms, "could not arm the failpoints")
             if start_s is None:
                 await self._begin_work(visits)
                 start_s = loop.time()
@@ -371,7 +374,7 @@ class AtPoint:
     async def _disarm(self) -> None:
         async def look() -> list[str]:
             was_done = {name for name, hit in self.hits.items() if hit.done}
-            await every((points.disarm() for points in self._points.values()), "disarming of points")
+            await every((points.disarm() for points in self._points.values()), "could not disarm the failpoints")
             return [f"{name} is in {hit.site}" for name, hit in (await self._gather()).items() if name not in was_done]
 
         await until(look, "the action at a failpoint did not end", LOGS, looks_max=DONE_LOOKS)

@@ -180,7 +180,7 @@ class _OnWorker:
         for name in (*filter(None, [workers.holder()]), *workers.nodes):
             if await self._strike(name):
                 return self._found | _no_site(point)
-        raise Definite("no worker runs")
+        raise Definite("no worker is running")
 
     async def _strike(self, name: str) -> bool:
         fault = self._family.make(self._workers, self._point.params | {"target": "one", "nodes": [name]})
@@ -228,8 +228,13 @@ class _Stop:
             found = await states(self._nodes, self._hit)
             return [f"{name} is {state}" for name, state in found.items() if state != "dead"]
 
-        hint = "let it end on SIGTERM; a script that starts it must use `exec`"
-        await until(look, f"no end {self._grace_s:.0f} s after SIGTERM", hint, looks_max=int(self._grace_s / PAUSE_S))
+        hint = "make the worker exit on SIGTERM; if a shell script starts the worker, the script must use `exec`"
+        await until(
+            look,
+            f"the worker did not exit within {self._grace_s:.0f} s after SIGTERM",
+            hint,
+            looks_max=int(self._grace_s / PAUSE_S),
+        )
         return {"states": dict.fromkeys(self._hit, "dead")}
 
     async def heal(self) -> dict[str, Any]:
@@ -260,7 +265,7 @@ class _Cancel:
         for stop in (*stops, Breakpoint(Point("take", 2), cancels=True, needs_winner=False)):
             self._place = self._place or await workers.catch(stop, strike)
         if not self._place:
-            raise Definite("no async call began and then waited while the fault looked for one to cancel")
+            raise Definite("found no async call to cancel: no worker's call was suspended at an await in time")
         return _no_site(point) | self._place
 
     async def verify(self) -> dict[str, Any]:

@@ -54,9 +54,11 @@ class TargetParams(Params, frozen=True, omit_defaults=True):
 def check_target(target: Target, nodes: Sequence[str], otherwise: str) -> None:
     """Raise ValueError if no node would be hit, or if no node can take an unknown leader's place."""
     if not nodes:
-        raise ValueError("nodes is empty, so no node would be hit")
+        raise ValueError("`nodes` is empty, so the fault would affect no node; name at least one")
     if (LEADER in nodes or target == "all-but-leader") and not otherwise:
-        raise ValueError("the target depends on the leader, so `otherwise` must name a node for when there is none")
+        raise ValueError(
+            "the target depends on the leader, so `otherwise` must name the node to use if no leader is known"
+        )
 
 
 def sizes(count: int) -> dict[Target, int]:

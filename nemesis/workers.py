@@ -49,7 +49,9 @@ class Point(Params, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if self.request == 1:
-            raise ValueError("request must be 0, or at least 2: a call has done nothing before its first request")
+            raise ValueError(
+                "`request` must be 0, or at least 2: with 1, the fault would hit before the call has sent any request"
+            )
 
 
 class Worker(BasicNode, Protocol):

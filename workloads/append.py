@@ -45,7 +45,7 @@ class ListClient(FacetClient):
         if call.f == READ.f:
             return await self._read(call.key) or []
         if call.f != self._append:
-            raise ContractError(f"the list has no operation {call.f!r}")
+            raise ContractError(f"the list client does not support the operation {call.f!r}")
         before = await self._read(call.key)
         try:
             await self._facet.cas(call.key, before, [*(before or []), call.value])

@@ -74,13 +74,15 @@ class ElectionClient(HoldingClient):
             return await self._facet.renew(call.key, hold.given)
         if call.f == "resign":
             return await self._facet.resign(call.key, hold.given)
-        raise ContractError(f"an election has no operation {call.f!r}")
+        raise ContractError(f"the election client does not support the operation {call.f!r}")
 
     async def _campaign(self, election: str, candidate: str, ttl_s: float) -> Any:
         self.require_free(election)
         asked_s = now_s()
         won = await self._facet.campaign(election, candidate, ttl_s)
-        require(won.id == candidate, "election.campaign", won, f"its id must be the candidate, which was {candidate}")
+        require(
+            won.id == candidate, "election.campaign", won, f"the returned id must be that of the candidate, {candidate}"
+        )
         identity = {"id": won.id, "term": won.term}
         self.holds[election] = Hold(won, won.term, identity, ttl_s, asked_s + ttl_s)
         return identity | {"ttl_s": ttl_s}

@@ -72,7 +72,7 @@ class KeyspaceClient(FacetClient):
             await self._facet.compact(call.value)
             return call.value
         if call.f != TXN:
-            raise ContractError(f"a key space has no operation {call.f!r}")
+            raise ContractError(f"the key space client does not support the operation {call.f!r}")
         parts = msgspec.convert(call.value, list[Part | OldRange])
         asked = [
             Compare(part.key, self._seen.get(part.key, 0)) if isinstance(part, Compare) else part

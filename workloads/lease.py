@@ -89,7 +89,7 @@ class LeaseClient(FacetClient):
             return await self._facet.read(_key(call.key))
         if call.f == "grant":
             granted = await self._facet.grant(call.value["ttl_s"])
-            require(granted.ttl_s > 0, "leases.grant", granted, "the time to live is more than 0 s")
+            require(granted.ttl_s > 0, "leases.grant", granted, "the returned ttl_s must be more than 0")
             self._ids[call.key] = granted.id
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
@@ -102,7 +102,7 @@ class LeaseClient(FacetClient):
             return {"held": await self._facet.keep_alive(lease)}
         if call.f == "revoke":
             return {"held": await self._facet.revoke(lease)}
-        raise ContractError(f"a lease has no operation {call.f!r}")
+        raise ContractError(f"the lease client does not support the operation {call.f!r}")
 
 
 def _key(name: str) -> str:

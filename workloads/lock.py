@@ -58,7 +58,7 @@ class Identities:
         self._seen.add(name)
         last = self._last.get(call.key)
         shared = last is not None and now_s() < last.until_s and freeze(identifier(last.given.id)) == name[1]
-        rule = "two clients got this id at once: let each object of the facet take locks under an identity of its own"
+        rule = "two clients got this id at the same time: give each instance of your lock client its own identity"
         chosen = hold.given.id == hold.token or self._repeated <= len(self._seen)
         require(chosen or not shared, f"lock.{call.f}", hold.given, rule)
         self._last[call.key] = hold
@@ -87,7 +87,12 @@ class LockClient(HoldingClient):
         self.require_free(call.key)
         take = self._facet.acquire if call.f == "acquire" else self._facet.try_acquire
         grant = await take(call.key, ttl_s)
-        require(grant.ttl_s is None or grant.ttl_s > 0, f"lock.{call.f}", grant, "the time to live is more than 0 s")
+        require(
+            grant.ttl_s is None or grant.ttl_s > 0,
+            f"lock.{call.f}",
+            grant,
+            "the returned ttl_s must be more than 0, or None",
+        )
         ttl_s = ttl_s if grant.ttl_s is None else grant.ttl_s
         self.holds[call.key] = hold = Hold(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
@@ -102,7 +107,7 @@ class LockClient(HoldingClient):
             return await self._facet.is_held(hold.given)
         if call.f == "release":
             return await self._facet.release(hold.given)
-        raise ContractError(f"a lock has no operation {call.f!r}")
+        raise ContractError(f"the lock client does not support the operation {call.f!r}")
 
 
 class LockWorkload(HoldingWorkload):

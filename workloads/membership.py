@@ -123,7 +123,7 @@ class MembershipClient:
             return await self._join(call.key)
         if call.f == "leave":
             return await self._leave(call.key)
-        raise ContractError(f"members have no operation {call.f!r}")
+        raise ContractError(f"the membership client does not support the operation {call.f!r}")
 
     async def _join(self, name: str) -> Any:
         self._spares.came(name)
@@ -132,7 +132,12 @@ class MembershipClient:
         except Definite:
             self._spares.went(name)
             raise
-        require(joined.name == name, "membership.join", joined, f"its name must be that of the new member: {name}")
+        require(
+            joined.name == name,
+            "membership.join",
+            joined,
+            f"the returned member must have the name of the new member, {name}",
+        )
         return {"id": identifier(joined.id)}
 
     async def _leave(self, name: str) -> Any:

@@ -30,7 +30,7 @@ RECENT: Final = 2
 fails."""
 
 READ: Final = Call("read")
-VALUES: Final = "return a value with the type with which it was written, and None for a key that was never written"
+VALUES: Final = "return each value with the same type as it was written with, and None for a key that was never written"
 
 
 class RegisterClient(FacetClient):
@@ -56,7 +56,7 @@ class RegisterClient(FacetClient):
                 require(seen is UNSET or _was_written(seen), "register.cas", seen, rule, ImpossibleValue)
                 raise
         else:
-            raise ContractError(f"a register has no operation {call.f!r}")
+            raise ContractError(f"the register client does not support the operation {call.f!r}")
         return call.value
 
 

@@ -120,7 +120,7 @@ class TaskClient(FacetClient):
         elif call.f == "fail":
             await facet.fail(claim, value["error"])
         else:
-            raise ContractError(f"tasks have no operation {call.f!r}")
+            raise ContractError(f"the task client does not support the operation {call.f!r}")
         return value
 
 

@@ -28,7 +28,10 @@ ACCOUNTS: Final = 5
 CLIENTS_PER_BANK: Final = 10
 BANK_OPS: Final = 200
 """After this many operations, clients go on to the next bank."""
-FORM: Final = "return the same parts, with what was read in the place of the third element of each read"
+FORM: Final = (
+    "return the transaction's micro-operations in the same order, "
+    "with the third element of each read set to the value read"
+)
 
 
 class TransactionClient(FacetClient):
@@ -39,7 +42,7 @@ class TransactionClient(FacetClient):
     async def invoke(self, call: Call) -> Any:
         """Do one transaction; return its parts with what was read."""
         if call.f != TXN:
-            raise ContractError(f"transactions have no operation {call.f!r}")
+            raise ContractError(f"the transaction client does not support the operation {call.f!r}")
         answer = await self._facet.transact(call.value)
         same = len(answer) == len(call.value) and all(
             [*one][:2] == two[:2] for one, two in zip(answer, call.value, strict=False)
@@ -115,7 +118,7 @@ class BankClient(TransactionClient):
             parts = await super().invoke(Call(TXN, None, [["r", account, None] for account in accounts]))
             return {account: sum(amounts or ()) for _, account, amounts in parts}
         if call.f != "transfer":
-            raise ContractError(f"a bank has no operation {call.f!r}")
+            raise ContractError(f"the bank client does not support the operation {call.f!r}")
         source, target, amount = call.value
         changes = [["append", accounts[source], -amount], ["append", accounts[target], amount]]
         await super().invoke(Call(TXN, None, changes))

@@ -182,7 +182,7 @@ class WatchClient(FacetClient):
                 raise
             self._known.compacted = max(self._known.compacted, call.value)
             return call.value
-        raise ContractError(f"a watch has no operation {call.f!r}")
+        raise ContractError(f"the watch client does not support the operation {call.f!r}")
 
     async def _watch(
         self, prefix: str, start: int | None, seconds: float, until: int | None = None, stall_s: float = 0
@@ -278,7 +278,10 @@ class WatchWorkload:
         self._is_long = options.get("watches") == "long"
         self._is_slow = options.get("watches") == "slow"
         if (self._is_long or self._is_slow) and self._in_bursts:
-            raise UsageError(f"watches={options['watches']} has no bursts of writes", "leave out compactions=newest")
+            raise UsageError(
+                f"watches={options['watches']} cannot be combined with compactions=newest",
+                "leave out one of the two options",
+            )
         self._coming: list[Callable[[Random], Call]] = []
         self._with_progress = options.get("progress") == "yes"
         if self._with_progress:

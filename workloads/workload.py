@@ -102,7 +102,7 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
         ContractError: the answer breaks the rule.
     """
     if not kept:
-        raise error(f"{method} of the system returned {returned!r}", rule)
+        raise error(f"{method} of the system returned {returned!r}, which is not a valid result", rule)
 
 
 def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allowed: Sequence[str] = KEYS) -> list[str]:
@@ -134,6 +134,7 @@ def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> flo
         seconds = 0.0
     if not 0.01 <= seconds <= 3600:
         raise UsageError(
-            f"{name}={text} is not a valid duration", f"give seconds between 0.01 and 3600, such as {usual_s:g}"
+            f"{name}={text} is not a valid duration",
+            f"give a number of seconds between 0.01 and 3600, such as {usual_s:g}",
         )
     return seconds

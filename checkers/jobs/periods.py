@@ -173,7 +173,10 @@ def _firings(history: History) -> list[Firing]:
         try:
             due_s = float(name.partition(DUE)[2]) if DUE in name else None
         except ValueError:
-            raise history.malformed(runs[0].operation.invocation, f"a time must follow {DUE} in its key") from None
+            raise history.malformed(
+                runs[0].operation.invocation,
+                f"in the key, {DUE} must be followed by the time at which the job is due, in seconds",
+            ) from None
         found += [Firing(run.operation, run.worker, due_s) for run in runs]
     return sorted(found, key=lambda firing: firing.at_ns)
 

@@ -49,7 +49,7 @@ def runs_of(history: History) -> dict[str, list[JobRun]]:
     runs: dict[str, list[JobRun]] = defaultdict(list)
     for operation in history.operations([RUN]):
         if not isinstance(job := operation.invocation.key, str):
-            raise history.malformed(operation.invocation, "its key must be the name of a job")
+            raise history.malformed(operation.invocation, "the event's key must be the name of a job")
         runs[job].append(JobRun(operation, _alive_ns(history, operation)))
     return dict(runs)
 
@@ -60,5 +60,7 @@ def _alive_ns(history: History, operation: Operation) -> int | None:
         return None
     alive_ns = end.observed.get(ALIVE) if isinstance(end.observed, dict) else None
     if type(alive_ns) is not int or not operation.begin_ns <= alive_ns <= end.time:
-        raise history.malformed(end, f"it must have observed {ALIVE}, a time within the run")
+        raise history.malformed(
+            end, f"the field `observed` must contain {ALIVE}, a time between the start and the end of this job run"
+        )
     return alive_ns

@@ -167,7 +167,10 @@ def require_known(history: History, model: str, fs: Collection[str]) -> None:
     """
     unknown = sorted(set(history.columns.fs) - set(fs))
     if unknown:
-        message = f"{history.source}: the model {model} knows {', '.join(fs)}, but not {', '.join(unknown)}"
+        message = (
+            f"{history.source}: the model {model} supports the operations {', '.join(fs)}, "
+            f"but the history also has {', '.join(unknown)}"
+        )
         raise UsageError(
             message, "choose the model (--model) of the workload that recorded the history, or add --rename OLD=NEW"
         )

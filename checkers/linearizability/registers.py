@@ -109,7 +109,7 @@ def decide(history: History, model: Model) -> Decision:
     if bad >= 0:
         with naming(history):
             model.interpret(history.invocation(bad), history.completion(bad))
-        raise AssertionError("the kernel rejected a value that the model can read")
+        raise AssertionError("the compiled register checker rejected a value that the Python model accepts")
     ops = RegisterOps(*arrays)
     threads = 1 if len(ops.row) < _ALONE_BELOW else max(1, min(len(columns.keys), cpu_count()))
     codes, proofs = _decide(ops, len(columns.values), threads)

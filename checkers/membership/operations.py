@@ -173,7 +173,7 @@ def _members(found: MemberHistory, row: int, node: str | None) -> None:
 
 def _health(found: MemberHistory, row: int, node: str | None) -> None:
     if node is None:
-        raise ValueError("a health report that names no node")
+        raise ValueError("the health report does not say which node it came from")
     result = _view(found, row, _described, node)
     if result is not None:
         for member in found.history.columns.values[result]:

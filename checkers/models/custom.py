@@ -42,11 +42,16 @@ def model(name: str, initial: State, step: Step, *, unknown: Any = None, pure: f
         thawed = _thawed(op, unknown)
         after = step(state, thawed)
         if not _is_hashable(after):
-            reason = f"the step of the model {name} returned {after!r} for {op.f}, which is not hashable"
+            reason = (
+                f"the step function of the model {name} returned {after!r} for {op.f}, but a state must be hashable"
+            )
             raise ContractError(reason, _HASHABLE)
         is_flag = type(after) is bool and type(initial) is not bool and not isinstance(thawed.value, bool | tuple)
         if is_flag or (not pairs and _is_flagged(after)):
-            reason = f"the step of the model {name} returned {after!r} for {op.f}: step returns the state, or None"
+            reason = (
+                f"the step function of the model {name} returned {after!r} for {op.f}, "
+                "but must return a state or None, not a success flag"
+            )
             raise ContractError(reason, "return the new state if the operation is possible, and None if it is not")
         return after
 
@@ -71,7 +76,8 @@ def nondeterministic(
         after = list(found) if isinstance(found, Iterable) else None
         if after is None or not all(map(_is_hashable, after)):
             reason = (
-                f"the steps of the model {name} returned {found!r} for {op.f}, which is not a list of hashable states"
+                f"the steps function of the model {name} returned {found!r} for {op.f}, "
+                "which is not a list of hashable states"
             )
             raise ContractError(reason, f"return [] if the operation is impossible; {_HASHABLE}")
         return after
@@ -82,8 +88,13 @@ def nondeterministic(
 def _hold_initial(name: str, initial: Any) -> None:
     """Refuse an initial state that cannot be one."""
     if initial is None:
-        reason = f"the initial state of the model {name} is None, which means that an operation is impossible"
-        raise ContractError(reason, 'take another value for "nothing yet", such as () or "", also as a later state')
+        reason = (
+            f"the initial state of the model {name} is None, "
+            "but None is reserved to mean that an operation is impossible"
+        )
+        raise ContractError(
+            reason, 'use another value for an empty state, such as () or "", both initially and in later states'
+        )
     if not _is_hashable(initial):
         raise ContractError(f"the initial state of the model {name} is {initial!r}, which is not hashable", _HASHABLE)
 

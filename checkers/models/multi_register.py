@@ -43,7 +43,7 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
 
 def _registers(op: Op) -> frozenset[tuple[str, Any]]:
     if not isinstance(op.value, dict):
-        raise unreadable(op, "an object of registers and values")
+        raise unreadable(op, "an object that maps registers to values")
     return frozenset((name, freeze(value)) for name, value in op.value.items())
 
 

@@ -55,7 +55,7 @@ def token_of(completion: Op) -> int:
         HistoryError: it is not an integer.
     """
     if type(completion.value) is not int:
-        raise unreadable(completion, "a fencing token, which is an integer")
+        raise unreadable(completion, "an integer fencing token")
     return completion.value
 
 

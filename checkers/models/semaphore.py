@@ -17,7 +17,7 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
         return None
     permits = 1 if invocation.value is None else invocation.value
     if type(permits) is not int or permits < 1:
-        raise unreadable(invocation, "a number of permits")
+        raise unreadable(invocation, "a number of permits (an integer of at least 1)")
     return ModelOp(invocation.f, permits)
 
 
@@ -28,7 +28,9 @@ def semaphore(permits: int) -> Model:
         UsageError: the number is less than 1.
     """
     if permits < 1:
-        raise UsageError(f"a semaphore of {permits} permits cannot be acquired", "give at least 1, as in semaphore:3")
+        raise UsageError(
+            f"a semaphore of {permits} permits cannot be acquired", "give it at least 1 permit, as in semaphore:3"
+        )
 
     def step(state: State, op: ModelOp) -> State | None:
         assert isinstance(state, int)

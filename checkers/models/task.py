@@ -50,13 +50,13 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
 
 def _status(op: Op) -> str | None:
     if op.value is not None and not isinstance(op.value, str):
-        raise unreadable(op, "a status, which is text or null")
+        raise unreadable(op, "a status (a string or null)")
     return op.value
 
 
 def _epoch(op: Op) -> int:
     if type(op.value) is not int or op.value < 1:
-        raise unreadable(op, "an epoch, which is 1 or more")
+        raise unreadable(op, "an epoch (an integer of at least 1)")
     return op.value
 
 

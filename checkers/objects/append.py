@@ -60,7 +60,7 @@ class Append(ObjectChecker):
         names = list(map(name_of, item.values(item.asked[appends])))
         append_of = dict(zip(names, appends.tolist(), strict=True))
         if len(append_of) < len(names):
-            raise NotEligible("an element was appended twice")
+            raise NotEligible("the same element was appended twice")
         reads = [_Read(value, list(map(name_of, value)), at) for value, at in item.reads()]
         reads.sort(key=lambda read: len(read.names))
         return (

@@ -64,14 +64,17 @@ class Container(ObjectChecker):
         empty = item.answered[answers] == NULL
         empties, dequeues = answers[empty], answers[~empty]
         if np.any(item.asked[enqueues] == NULL):
-            message = f"key {item.key!r}: null was put in by {self.puts}"
-            raise HistoryError(message, "null is reserved for a removal that finds the object empty: use other values")
+            message = f"key {item.key!r}: the history has a null value in one of its {self.puts} operations"
+            raise HistoryError(
+                message,
+                "insert only non-null values: null is reserved for the result of removing from an empty queue or stack",
+            )
         numbers, codes = different(np.concatenate([item.asked[enqueues], item.answered[dequeues]]))
         taken = codes[len(enqueues) :]
         enqueue_of, dequeue_of = np.full((2, len(numbers)), -1, np.int64)
         enqueue_of[codes[: len(enqueues)]] = enqueues
         if np.count_nonzero(enqueue_of >= 0) < len(enqueues):
-            raise NotEligible("a value was enqueued twice")
+            raise NotEligible("the same value was enqueued twice")
         source = enqueue_of[taken]
         unfounded = (source < 0) | (item.invoke[source] > item.ret[dequeues]) if len(taken) else np.empty(0, bool)
         if np.any(unfounded):

@@ -163,7 +163,9 @@ def _require(history: History, name: str, fs: Sequence[str], kind: Any, in_words
         if event and event.f in fs and not isinstance(event.value, kind):
             raise history.malformed(event, f"{show(event.value)} is not {in_words}")
         if op.invocation.key != history.columns.keys[0]:
-            raise history.malformed(op.invocation, f"has a second key, but the model knows a single {name}")
+            raise history.malformed(
+                op.invocation, f"this event uses a second key, but only a single {name} can be checked"
+            )
 
 
 def _where(read: Operation) -> str:

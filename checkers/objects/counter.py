@@ -107,7 +107,7 @@ class Counter(ObjectChecker):
             return _smaller(item, counted, bounds, budget())
         if equal:
             return _equal_steps(item, counted, step, budget)
-        raise NotEligible("the additions are of different size")
+        raise NotEligible("the add operations do not all add the same amount")
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,9 +135,9 @@ def _counted(item: Object) -> _Counted:
     try:
         counted = _Counted(adds, np.array(deltas, np.int64), reads, np.array(sums, np.int64))
     except OverflowError as error:
-        raise NotEligible("a value is above 2**63") from error
+        raise NotEligible("a value does not fit into a 64-bit integer") from error
     if sum(map(abs, deltas)) >= _MAX_SUM:
-        raise NotEligible("the sum is above 2**62")
+        raise NotEligible("the added amounts total 2**62 or more, which could overflow")
     return counted
 
 

@@ -101,7 +101,10 @@ class FinalSet(ObjectChecker):
         adds, shown = _adds(item), {*map(name_of, final)}
         finding = _never_added(item, last, final, item.tried("add")) or _lost(item, last, "lost element", adds)
         if not finding and (late := [element for (element,), _ in adds if name_of(element) not in shown]):
-            raise NotEligible(f"the last read began before the add of {show(late[0])} ended, and lacks that element")
+            raise NotEligible(
+                f"the last read began before the add of {show(late[0])} completed, "
+                "so the element may be missing without being lost"
+            )
         return finding
 
 

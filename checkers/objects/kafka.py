@@ -19,7 +19,8 @@ from kingslayer.history.verdict import Verdict
 
 _FS: Final = ("send", "poll", "txn")
 _FORM: Final = (
-    'is not a list of parts such as ["send", key, [offset, message]] and ["poll", {key: [[offset, message], …]}]'
+    'is not a list of micro-operations such as ["send", key, [offset, message]] '
+    'and ["poll", {key: [[offset, message], …]}]'
 )
 
 

@@ -48,10 +48,12 @@ class KeyValue(ObjectChecker):
             HistoryError: a value is not a string.
         """
         if len(item.of("put")):
-            raise NotEligible("a put replaced the string")
+            raise NotEligible("a put overwrote the value, so the order of the appends cannot be read from it")
         pieces = [text_of(item.invocation(at)) for at in item.of("append").tolist()]
         if not _are_distinct(pieces):
-            raise NotEligible("one piece begins another one")
+            raise NotEligible(
+                "one appended string is empty or a prefix of another, so reads cannot be split into appends"
+            )
         columns = item.history.columns
         rows = np.flatnonzero(columns.key == columns.key[item.rows[0]]) if len(item.rows) else item.rows
         failed = rows[columns.outcome[rows] == FAIL].tolist()  # a get may show what they appended

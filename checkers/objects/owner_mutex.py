@@ -98,7 +98,7 @@ def _holds(item: Object) -> _Holds:
     order = np.lexsort((item.invoke, owner))
     follows = np.append(owner[order][1:] == owner[order][:-1], False)
     if np.any(follows & (item.ret[order] == NEVER_COMPLETES)):
-        raise NotEligible("a process went on after an operation of unknown outcome")
+        raise NotEligible("a process invoked another operation after one whose outcome is unknown")
     releases = np.zeros(len(order), bool)
     releases[item.of("release")] = True
     is_release, certain = releases[order], item.ret[order] != NEVER_COMPLETES

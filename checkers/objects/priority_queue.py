@@ -57,7 +57,9 @@ class PriorityQueue(Container):
         if stuck < 0 or (len(unknown) and _stuck(values.matched(unknown), gaps) < 0):
             return None
         if len(unknown) and np.any(values.dequeue < 0):
-            raise NotEligible("dequeues of unknown outcome may have taken the values that are left")
+            raise NotEligible(
+                "some values were never seen in a dequeue, but dequeues of unknown outcome may have removed them"
+            )
         smaller = values.only(np.arange(stuck))
         inside = smaller.only(covering(smaller.re, smaller.id, int(values.id[stuck]), int(values.rd[stuck])))
         proof = [*inside.enqueue.tolist(), *inside.dequeue[inside.dequeue >= 0].tolist()]

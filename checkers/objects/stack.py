@@ -56,7 +56,7 @@ class Stack(Container):
         if _fits(values, gaps) or (len(unknown) and _fits(values.matched(unknown), gaps)):
             return None
         if len(unknown) and np.any(values.dequeue < 0):
-            raise NotEligible("pops of unknown outcome may have taken the values that are left")
+            raise NotEligible("some values were never seen in a pop, but pops of unknown outcome may have removed them")
         left = budget()
 
         def proves(part: Sequence[int]) -> bool:

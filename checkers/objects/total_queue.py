@@ -68,9 +68,14 @@ class TotalQueue(ObjectChecker):
         last, value = int(empty.max(initial=-1)), show(item.invocation(missing[0]).value)
         lost = [at for at in missing if last >= 0 and item.ret[at] < item.invoke[last]]
         if not lost:
-            raise NotEligible(f"{value} never came out, and nobody found the queue empty afterwards: end with a drain")
+            raise NotEligible(
+                f"{value} was never dequeued, but may still be in the queue, "
+                "which no client found empty afterwards; end the history with a drain"
+            )
         if len(lost) <= len(item.of("dequeue", certain=False)) or np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
-            raise NotEligible(f"{value} never came out, but a dequeue or a drain of unknown outcome may have taken it")
+            raise NotEligible(
+                f"{value} was never returned, but a dequeue or a drain of unknown outcome may have taken it"
+            )
         summary = f"{item.did(lost[0])}, and {item.process(last)} found the queue empty later, but it never came out"
         more = f". In all, {len(lost):,} values never came out" if len(lost) > 1 else ""
         return item.finding("lost element", f"{summary}{more}", [lost[0], last])

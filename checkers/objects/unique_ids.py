@@ -106,7 +106,12 @@ def _ranks(item: Object, at: Rows) -> Rows:
     kinds = {type(value) for value in ids}
     if len(kinds) > 1 or not kinds <= {int, str}:
         names = ", ".join(sorted(kind.__name__ for kind in kinds))
-        message = f"key {item.key!r}: growing ids must all be integers or all be strings, but they are of type {names}"
-        raise HistoryError(message, "or choose --model unique-ids, which does not compare them")
+        message = (
+            f"key {item.key!r}: to check that ids increase, "
+            f"they must all be integers or all be strings, but their types are {names}"
+        )
+        raise HistoryError(
+            message, "record ids of one type, or choose --model unique-ids, which checks only that they are unique"
+        )
     rank = {value: number for number, value in enumerate(sorted(ids))}
     return np.array([rank[value] for value in ids], np.int64)

@@ -198,9 +198,9 @@ def _read(history: History, operation: Operation) -> TaskOp:
     f, key = invocation.f, invocation.key
     request = task = claim = status = None
     if f not in FS:
-        raise _malformed(history, invocation, "is not an operation on tasks")
+        raise _malformed(history, invocation, "is not an operation of the task-claim workload")
     if not isinstance(key, str) and not (f == "claim" and key is None):
-        raise _malformed(history, invocation, f"names no task: its key is {key!r}")
+        raise _malformed(history, invocation, f"must have the name of a task as its key, but has {key!r}")
     if f == "submit":
         task = history.value(invocation, Task)
     elif f != "status":
@@ -209,7 +209,9 @@ def _read(history: History, operation: Operation) -> TaskOp:
         if f in ("claim", "offer", "steal"):
             claim = history.value(completion, Claim)
             if key not in (None, claim.task):
-                raise _malformed(history, completion, f"is of task {key}, but returned a claim of task {claim.task}")
+                raise _malformed(
+                    history, completion, f"asked for task {key}, but returned a claim on task {claim.task}"
+                )
         elif f == "status" and completion.value is not None:
             status = history.value(completion, TaskStatus)
     found_none = f == "claim" and outcome == "fail" and completion is not None and completion.observed is not UNSET

@@ -89,7 +89,10 @@ class ListAppend:
         **_: object,
     ) -> None:
         if self.write == "append" and not isinstance(initial, list | None):
-            raise UsageError(f"--initial {json.dumps(initial)} does not fit the model {self.model}", "give a list")
+            raise UsageError(
+                f"--initial {json.dumps(initial)} is not a valid initial value for the model {self.model}",
+                "give a list",
+            )
         self.name = self.model
         self._levels = {name: level(name) for name in names_in(consistency) or [STRONGEST]}
         self._given = {"is_complete": is_complete, "initial": initial}
@@ -206,8 +209,10 @@ def _refuse_initial_by_key(transactions: Transactions) -> None:
     if not isinstance(initial, dict) or freeze(initial) in map(freeze, parts.values):
         return
     if {name.lstrip(":") for name in initial} & {str(key).lstrip(":") for key in parts.keys}:
-        hint = "for different values, put a transaction that writes them at the beginning of the history"
-        raise UsageError("--initial takes one value for all keys, and not an object with a value for each", hint)
+        hint = "to give the keys different initial values, begin the history with a transaction that writes them"
+        raise UsageError(
+            "--initial takes one value for all keys, but was given an object with a separate value for each key", hint
+        )
 
 
 def _strange(transactions: Transactions, facts: Facts) -> list[str]:

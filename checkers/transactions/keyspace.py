@@ -152,7 +152,7 @@ def _refuse_second_puts(history: History, told: Told, puts: Numbers) -> None:
         if (row, key) in seen:
             event = history.completion(row)
             assert event is not None, "its answer was read"
-            raise history.malformed(event, f"it puts the key {show(key)} twice")
+            raise history.malformed(event, f"the transaction puts the key {show(key)} twice")
         seen.add((row, key))
 
 

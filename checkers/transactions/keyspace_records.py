@@ -161,7 +161,7 @@ class Unknown:
         """
         found = self.puts.pop((key, freeze(value)), [])
         if len(found) > 1:
-            message = f"several transactions of unknown outcome put {show(value)} to {key}"
+            message = f"several transactions of unknown outcome wrote the same value {show(value)} to the key {key}"
             raise HistoryError(message, "kingslayer can check only histories in which each value is written once")
         return found[0] if found else None
 

@@ -136,7 +136,7 @@ def _malformed(history: History, events: Sequence[Op], write: str) -> Exception:
         except (KeyError, TypeError, ValueError):
             hint = f'is not a transaction: [["r", key, value], ["{write}", key, value], …]'
             return history.malformed(event, f"{str(event.value)[:100]} {hint}")
-    raise AssertionError("one of the events is malformed")
+    raise AssertionError("the transactions failed to parse together, although each event parses on its own")
 
 
 __all__ = ["READ", "Numbers", "Parts", "Transactions", "numbered", "transactions_of"]

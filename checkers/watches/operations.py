@@ -183,7 +183,7 @@ def _put(found: WatchHistory, operation: Operation) -> None:
     if operation.outcome == "fail":
         return
     if invocation.value is None:
-        raise ValueError("null cannot be written: it stands for a deletion")
+        raise ValueError("a put cannot write null, because null stands for a deletion")
     revision = None if answer is None else _revision(answer.value["revision"])
     found.writes.append(Write(operation, _text(invocation.key), name_of(invocation.value), revision))
 

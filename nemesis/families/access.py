@@ -41,7 +41,9 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
     def __post_init__(self) -> None:
         check_target(self.target, self.nodes, self.otherwise)
         if self.cut == bool(self.effects()):
-            raise ValueError(f"either set cut to true, or give one of {', '.join(EFFECT_FIELDS)}")
+            raise ValueError(
+                f"either set `cut` to true or give at least one of {', '.join(EFFECT_FIELDS)}, but not both"
+            )
         super().__post_init__()
 
     def named(self) -> set[str]:
@@ -104,7 +106,9 @@ class Access:
 
             return objections(tallies, judge)
 
-        looks = await until(look, "the clients' test packets do not show the effects", HINT)
+        looks = await until(
+            look, "the fault did not take effect on test packets between the clients and the nodes", HINT
+        )
         counts = {name: (await self._nodes[name].packets.shaped_clients()).links for name in self._hit}
         hit = {link: tally for link, tally in tallies.items() if self._is_hit(link)}
         return evidence(hit, looks) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
@@ -112,11 +116,16 @@ class Access:
     async def heal(self) -> dict[str, Any]:
         """End the effects on these nodes, and check that all test packets arrive again."""
         clients, nodes = self._harness().ip, self._nodes
-        await every((nodes[name].packets.shape_clients(clients, {}) for name in self._hit), "heal of access")
+        await every(
+            (nodes[name].packets.shape_clients(clients, {}) for name in self._hit),
+            "could not restore the network between the clients and the nodes",
+        )
 
         async def leftovers() -> list[str]:
             return [
-                f"{name} has rules left" for name in self._hit if (await nodes[name].packets.shaped_clients()).rules
+                f"{name} still has packet-shaping rules"
+                for name in self._hit
+                if (await nodes[name].packets.shaped_clients()).rules
             ]
 
         return await wait_healed(self._ends(), self._links(), self._params, leftovers)
@@ -142,7 +151,10 @@ class Access:
     def _harness(self) -> Endpoint:
         harness = self._cluster.harness
         if harness is None:
-            raise FaultError("clients have no links to these nodes", "use --backend docker or netns")
+            raise FaultError(
+                "this backend cannot inject faults into the network between the clients and the nodes",
+                "use --backend docker or netns",
+            )
         return harness
 
 

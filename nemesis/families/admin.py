@@ -32,7 +32,10 @@ class AdminParams(TargetParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if len(self.nodes) != 1:
-            raise ValueError("this fault acts on one node: target must be one or leader, and nodes must have one name")
+            raise ValueError(
+                "this fault acts on one node: `target` must be 'one' or 'leader', "
+                "and `nodes` must name exactly one node"
+            )
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
@@ -49,7 +52,9 @@ class Admin:
         self._system, self._node = cluster.system, cluster.nodes[params.nodes[0]]
         if not (possible := [action for action in params.actions if action in self._system.actions]):
             known = ", ".join(action for action in ACTIONS if action in self._system.actions)
-            raise FaultError(f"this system has no action {' or '.join(params.actions)}", f"choose one of {known}")
+            raise FaultError(
+                f"this system does not support the admin action {' or '.join(params.actions)}", f"choose one of {known}"
+            )
         self._action = possible[0]
         self._evidence: dict[str, Any] = {}
 
@@ -64,7 +69,7 @@ class Admin:
         return await self._do(self._system.actions["disarm"]) if self._action == "alarm" else {}
 
     async def _do(self, action: Callable[..., Awaitable[dict[str, Any]]]) -> dict[str, Any]:
-        why = "it does not answer"
+        why = "the node did not answer"
         try:
             async with asyncio.timeout(PATIENCE_S):
                 while True:
@@ -74,7 +79,9 @@ class Admin:
                         why = str(error) or why
                     await asyncio.sleep(AGAIN_S)
         except TimeoutError:
-            raise FaultError(f"{self._node.name} did not confirm the action {self._action}: {why}", LOGS) from None
+            raise FaultError(
+                f"{self._node.name} did not confirm the admin action {self._action}: {why}", LOGS
+            ) from None
 
 
 FAMILY = Family(

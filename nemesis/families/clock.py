@@ -34,7 +34,10 @@ DAY_S: Final = 86_400.0
 TOLERANCE_NS: Final = 2_000_000
 """By how much a reading may differ from the plan, beyond its own error."""
 
-HINT = "the node may not trace its server (CAP_SYS_PTRACE), or its CPU is not supported: see docs/nemeses.md"
+HINT = (
+    "the node may lack permission to trace its server (CAP_SYS_PTRACE), "
+    "or its CPU may be unsupported: see docs/nemeses.md"
+)
 WARNING = (
     "CLOCK_MONOTONIC is skewed. The kernel still waits by the real clock, so programs that wait until a certain time "
     "(Java, Python) may hang or spin"
@@ -71,13 +74,16 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
         }[self.shape]
         given = {name for name in ("offset_ms", "period_s", "rate", "walk_ms") if getattr(self, name)}
         if given != set(needs):
-            raise ValueError(f"shape {self.shape} needs a non-zero {' and '.join(needs)}, and nothing else")
+            raise ValueError(
+                f"the shape {self.shape} needs a non-zero {' and '.join(needs)}, "
+                "and allows no parameters of other shapes"
+            )
         if self.period_s and not 0.01 <= self.period_s <= DAY_S:
-            raise ValueError("period_s must be between 0.01 and one day")
+            raise ValueError("period_s must be between 0.01 seconds and one day")
         if self.rate and not -0.9 <= self.rate <= 10:
             raise ValueError("rate must be between -0.9 and 10 seconds per second")
         if not self.clocks:
-            raise ValueError("clocks is empty, so nothing would be skewed")
+            raise ValueError("`clocks` is empty, so no clock would be skewed; name at least one")
 
     def steps(self) -> list[tuple[float, int, float]]:
         """Return the skew as nodes take it: steps of (seconds, offset in ns, drift)."""
@@ -144,7 +150,9 @@ class Skew:
         this waits for one of them.
         """
         for tries_left in reversed(range(DEAD_TRIES)):
-            await until(self._all_dead, "nothing to skew", "did it crash? look at its log", looks_max=DEAD_LOOKS)
+            await until(
+                self._all_dead, "cannot skew the clocks", "did the server crash? look at its log", looks_max=DEAD_LOOKS
+            )
             try:
                 evidence = await self._measure(skewed=True)
             except FaultError:
@@ -166,10 +174,10 @@ class Skew:
             await asyncio.sleep(measure.PAUSE_S)  # a server that was just started is not skewed at once
             last = await self._clocks()
         self._verified = False
-        await every((nodes[name].clock.restore() for name in self._hit), "heal of the clocks")
+        await every((nodes[name].clock.restore() for name in self._hit), "could not restore the clocks")
         evidence = await self._measure(skewed=False)
         if lost:
-            raise FaultError(f"the skew was lost before its heal: {'; '.join(lost)}", HINT)
+            raise FaultError(f"the clock skew was lost before the fault was healed: {'; '.join(lost)}", HINT)
         return {"last_ms": _offsets(last, self._params.clocks[0])} | evidence
 
     async def _measure(self, *, skewed: bool) -> dict[str, Any]:
@@ -188,9 +196,9 @@ class Skew:
                     seen[name] = clocks
             unseen = [name for name in self._hit if name not in seen]
             dead = await self._dead() if unseen and seen else []
-            return wrong + [f"the clock of {name} is hardly off yet" for name in unseen if name not in dead]
+            return wrong + [f"the clock of {name} is not measurably skewed yet" for name in unseen if name not in dead]
 
-        what = "the skew did not take effect" if skewed else "the clocks are not right again"
+        what = "the skew did not take effect" if skewed else "the clocks are still wrong after the heal"
         looks = await until(look, what, HINT)
         errors = [reading.error_ns for clocks in seen.values() for each in clocks for reading in each.readings.values()]
         return {
@@ -213,7 +221,7 @@ class Skew:
     def _lost(self, last: Mapping[str, Sequence[ProcessClocks]]) -> list[str]:
         wrong = [objection for name, clocks in last.items() for objection in _objections(name, clocks)]
         return wrong + [
-            f"process {clocks.pid} of {name} has lost its skew"
+            f"process {clocks.pid} of {name} no longer has a skewed clock"
             for name, processes in last.items()
             for clocks in processes
             if not self._planned(clocks)

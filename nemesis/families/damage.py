@@ -56,7 +56,8 @@ class DamageParams(MembershipParams, frozen=True, kw_only=True):
         super().__post_init__()
         if not 0 <= self.share <= 1 or (self.how in NEED_COPIES) != (0 < self.age_s <= AGE_S_MAX):
             raise ValueError(
-                f"share must be 0 to 1; only old and stale take age_s, which they need, up to {AGE_S_MAX:g}"
+                f"`share` must be between 0 and 1; `age_s` must be above 0 and at most {AGE_S_MAX:g} if `how` is "
+                "'old' or 'stale', and must be left out otherwise"
             )
 
 
@@ -90,14 +91,22 @@ class Damage:
         patterns = self._cluster.files.get(params.files)
         if not patterns or self._cluster.membership is None:
             known = ", ".join(self._cluster.files) or "none"
-            raise FaultError(f"this system has no files {params.files!r} to damage", f"its files: {known}")
+            raise FaultError(
+                f"this system has no group of files called {params.files!r} that can be damaged",
+                f"its groups of files are: {known}",
+            )
         await require_running(nodes, params.nodes)
         if params.how in NEED_COPIES:
             await asyncio.gather(*(nodes[name].files.copy(patterns) for name in params.nodes))
             await asyncio.sleep(params.age_s)
         self._hit = params.nodes
         await signal_servers(nodes, self._hit, SIGKILL)
-        await wait_states(nodes, self._hit, {"dead"}, "not dead before the damage")
+        await wait_states(
+            nodes,
+            self._hit,
+            {"dead"},
+            "the servers had to be killed before their files are damaged, but did not all die",
+        )
         for name in self._hit:
             self._damaged[name] = await nodes[name].files.damage(params.how, patterns, params.share)
             await self._cluster.restart(name)

@@ -34,7 +34,7 @@ ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 """The error of a write during each trouble."""
 ASK_S: Final = 1.0
 """How long the fault waits for the work that it asks of a server."""
-HINT: Final = "report this with the kernel's version"
+HINT: Final = "report this as a bug, and include your Linux kernel version"
 HOLD_MS: Final = (20, 2000)
 
 
@@ -55,7 +55,9 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
         super().__post_init__()
         least, most = HOLD_MS if self.trouble == "slow" else (0, 0)
         if not least <= self.hold_ms <= most:
-            raise ValueError("a slow disk needs hold_ms between 20 and 2000, and no other trouble allows hold_ms")
+            raise ValueError(
+                "`hold_ms` must be between 20 and 2000 if `trouble` is 'slow', and must be left out otherwise"
+            )
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
@@ -102,7 +104,7 @@ class Disk:
                 return f"ended with {test.error or 'no error'}"
             return f"was flushed within {test.fsync_ms:g} ms" if test.fsync_ms < params.hold_ms else ""
 
-        return await self._write(objection, f"the disk is not {params.trouble}")
+        return await self._write(objection, f"the disk did not become {params.trouble}")
 
     async def heal(self) -> dict[str, Any]:
         """Repair the disks, check that they can be written, and start the servers.
@@ -113,9 +115,14 @@ class Disk:
         nodes, params = self._cluster.nodes, self._params
         if params.trouble != "slow":
             await signal_servers(nodes, self._hit, SIGKILL)
-            await wait_states(nodes, self._hit, {"dead"}, "not dead before the disk is repaired")
-        await every((nodes[name].disk.mend() for name in self._hit), "heal of the disk")
-        await every((nodes[name].flush_delay.set(0) for name in self._hit), "heal of the disk")
+            await wait_states(
+                nodes,
+                self._hit,
+                {"dead"},
+                "the servers had to be killed before their disks are repaired, but did not all die",
+            )
+        await every((nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
+        await every((nodes[name].flush_delay.set(0) for name in self._hit), "could not heal the disk")
 
         def objection(test: WriteTest) -> str:
             if test.error:

@@ -16,7 +16,7 @@ from kingslayer.nemesis.measure import until
 from kingslayer.nemesis.targets import Params
 from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
-HINT = "did it end? its last output is on the terminal"
+HINT = "a client process may have crashed; look for its last output in the terminal"
 
 
 class FreezeParams(Params, frozen=True):
@@ -62,12 +62,12 @@ class Freeze:
         return {"clients": [host.name for host in self._hit]}
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await self._wait({"paused"}, "not frozen")}
+        return {"states": await self._wait({"paused"}, "the client processes were not frozen")}
 
     async def heal(self) -> dict[str, Any]:
         for host in self._hit:
             host.signal(SIGCONT)
-        return {"states": await self._wait({"running", "dead"}, "still frozen after the heal")}
+        return {"states": await self._wait({"running", "dead"}, "client processes are still frozen after the heal")}
 
     async def _wait(self, wanted: set[str], what: str) -> dict[str, str]:
         found: dict[str, str] = {}

@@ -41,7 +41,9 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.during == "start":
-            raise ValueError("during cannot be start: only a running server is traced")
+            raise ValueError(
+                "`during` cannot be 'start', because this fault can trace only a server that is already running"
+            )
 
     def watched(self) -> str:
         return f"^{re.escape(self.site)}$" if self.site else self.pattern
@@ -70,9 +72,15 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any]) -> None:
     for pattern, given in {params.watched(): params.site or params.pattern for params in faults}.items():
         if (count := await node.function_points.count(pattern)) is None:
             hint = "use crash-point, which works for any program"
-            raise ImpossibleFault(f"no function-point with {name}: its server is not a Go program", hint, FAMILY.name)
+            raise ImpossibleFault(
+                f"the fault function-point cannot be used with {name}: its server is not a Go program",
+                hint,
+                FAMILY.name,
+            )
         if not count:
-            hint = "names look like main.(*Server).Put; Go's runtime and inlined functions have no points"
+            hint = (
+                "function names look like main.(*Server).Put; inlined functions and Go's runtime cannot have failpoints"
+            )
             raise UsageError(f"no function of {name} matches {given!r}", hint)
 
 

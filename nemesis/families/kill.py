@@ -37,7 +37,11 @@ class Kill:
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await wait_states(self._group.nodes, self._hit, {"dead"}, "not dead")}
+        return {
+            "states": await wait_states(
+                self._group.nodes, self._hit, {"dead"}, "the servers did not all die after SIGKILL"
+            )
+        }
 
     async def heal(self) -> dict[str, Any]:
         """Start the dead servers, also one that had died before the kill."""

@@ -49,9 +49,11 @@ class LagParams(CrashPointParams, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if len(self.nodes) != 1:
-            raise ValueError("only one node can lag: target must be one or leader, and nodes must have one name")
+            raise ValueError(
+                "only one node can lag: `target` must be 'one' or 'leader', and `nodes` must name exactly one node"
+            )
         if self.during == "start":
-            raise ValueError("during cannot be start: the server keeps running")
+            raise ValueError("`during` cannot be 'start', because this fault pauses the server and does not restart it")
         if not 0 <= self.behind_s <= BEHIND_S_MAX:
             raise ValueError(f"behind_s must be between 0 and {BEHIND_S_MAX}")
 

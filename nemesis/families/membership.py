@@ -36,7 +36,9 @@ class MembershipParams(TargetParams, frozen=True):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.target not in ("one", "leader") or len(self.nodes) != 1:
-            raise ValueError("only one node can leave: target must be one or leader, and nodes must have one name")
+            raise ValueError(
+                "only one node can leave: `target` must be 'one' or 'leader', and `nodes` must name exactly one node"
+            )
 
 
 def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
@@ -67,7 +69,9 @@ class Membership:
 
     async def verify(self) -> dict[str, Any]:
         """Wait until the server is dead, and until the node is in no other member's list of members."""
-        states = await wait_states(self._cluster.nodes, self._hit, {"dead"}, "the server of no member is not dead")
+        states = await wait_states(
+            self._cluster.nodes, self._hit, {"dead"}, "the server of the removed member did not stop"
+        )
         return {"states": states, "members": await self._agreed(set(self._cluster.nodes) - set(self._hit))}
 
     async def heal(self) -> dict[str, Any]:
@@ -75,13 +79,13 @@ class Membership:
         system = self._system()
         for name in self._hit:
             await system.add(self._cluster.nodes[name])
-        states = await wait_states(self._cluster.nodes, self._hit, {"running"}, "the new member does not run")
+        states = await wait_states(self._cluster.nodes, self._hit, {"running"}, "the new member is not running")
         return {"states": states, "members": await self._agreed(set(self._cluster.nodes))}
 
     def _system(self) -> HasMembership:
         system = self._cluster.membership
         if system is None:
-            raise FaultError("this system cannot change its members", "remove membership from --nemesis")
+            raise FaultError("this system does not support membership changes", "remove membership from --nemesis")
         return system
 
     async def _agreed(self, wanted: set[str]) -> list[str]:
@@ -99,7 +103,12 @@ class Membership:
             known = said & nodes.keys()  # clients may add members that are not nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
-        await until(look, f"the members are not {', '.join(names)}", LOGS, looks_max=self._looks_max)
+        await until(
+            look,
+            f"the nodes do not all report the expected members {', '.join(names)}",
+            LOGS,
+            looks_max=self._looks_max,
+        )
         return names
 
 

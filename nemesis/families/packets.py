@@ -29,9 +29,9 @@ class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True
         count = len(self.order)
         known = self.shape == "all" or self.shape in possible_shapes(count)
         if len(set(self.order)) < count or not known or count < 2:
-            raise ValueError(f"order must not repeat a node, and must name enough nodes for the shape {self.shape}")
+            raise ValueError(f"`order` must not repeat a node, and must name enough nodes for the shape {self.shape}")
         if not self.effects():
-            raise ValueError(f"nothing would happen: give one of {', '.join(EFFECT_FIELDS)}")
+            raise ValueError(f"the fault would have no effect: give at least one of {', '.join(EFFECT_FIELDS)}")
         super().__post_init__()
 
     def named(self) -> set[str]:
@@ -84,17 +84,19 @@ class Packets:
             await send_bursts(self._nodes, tallies, burst)
             return objections(tallies, lambda _, tally: tally.shaped(params, burst.spread_ms))
 
-        looks = await until(look, "test packets do not show the effects", HINT)
+        looks = await until(look, "the fault did not take effect on test packets between the nodes", HINT)
         counts = {name: (await self._nodes[name].packets.shaped()).links for name, hit in self._hit.items() if hit}
         return evidence(tallies, looks) | {"counted": sums(counts)}
 
     async def heal(self) -> dict[str, Any]:
         """End the effects on all nodes, and check that test packets arrive as usual."""
-        await every((node.packets.shape({}) for node in self._nodes.values()), "heal of the packets")
+        await every(
+            (node.packets.shape({}) for node in self._nodes.values()), "could not remove the packet-shaping rules"
+        )
 
         async def leftovers() -> list[str]:
             left = {name: (await node.packets.shaped()).rules for name, node in self._nodes.items()}
-            return [f"{name} has rules left" for name, rules in left.items() if rules]
+            return [f"{name} still has packet-shaping rules" for name, rules in left.items() if rules]
 
         return await wait_healed(self._nodes, self._links(), self._params, leftovers)
 

@@ -39,7 +39,7 @@ class PartitionParams(Params, frozen=True):
 
     def __post_init__(self) -> None:
         if len(set(self.order)) < len(self.order) or self.shape not in possible_shapes(len(self.order)):
-            raise ValueError(f"order must not repeat a node, and must name enough nodes for the shape {self.shape}")
+            raise ValueError(f"`order` must not repeat a node, and must name enough nodes for the shape {self.shape}")
 
     def named(self) -> set[str]:
         return set(self.order)
@@ -87,7 +87,10 @@ class Partition:
         nodes = self._group.nodes
         await every((node.links.cut([]) for node in nodes.values()), "heal of the partition")
         if self._params.heal == "quick":
-            await every((node.links.reset_connections() for node in nodes.values()), "reset of connections")
+            await every(
+                (node.links.reset_connections() for node in nodes.values()),
+                "could not reset the connections between the servers",
+            )
         return await _measure(nodes, {}, "the partition is not healed")
 
 

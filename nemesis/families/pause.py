@@ -37,12 +37,20 @@ class Pause:
         return {"nodes": list(self._hit)}
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await wait_states(self._nodes, self._hit, {"paused"}, "not paused")}
+        return {
+            "states": await wait_states(
+                self._nodes, self._hit, {"paused"}, "the servers were not all paused by SIGSTOP"
+            )
+        }
 
     async def heal(self) -> dict[str, Any]:
         """Let the servers go on. One that has died in the meantime stays dead."""
         await signal_servers(self._nodes, self._hit, SIGCONT)
-        return {"states": await wait_states(self._nodes, self._hit, {"running", "dead"}, "still paused after the heal")}
+        return {
+            "states": await wait_states(
+                self._nodes, self._hit, {"running", "dead"}, "servers are still paused after the heal"
+            )
+        }
 
 
 FAMILY = Family(

@@ -46,7 +46,7 @@ class Power:
         async def cut(name: str) -> None:
             self._cuts[name] = await self._cluster.nodes[name].disk.cut_power()
 
-        await every(map(cut, self._hit), "power failure")
+        await every(map(cut, self._hit), "could not simulate the power failure")
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are dead, that flushed test data is still there, and that unflushed data is gone."""
@@ -54,10 +54,12 @@ class Power:
         if bad:
             what = "; ".join(f"{name}: {cut}" for name, cut in bad.items())
             raise FaultError(
-                f"the disks did not behave as in a power failure: {what}",
-                "run again; if it happens again, report it with the kernel's version",
+                f"the simulated power failure lost flushed test data, or kept unflushed test data: {what}",
+                "run again; if it happens again, report it as a bug, and include your Linux kernel version",
             )
-        found = await wait_states(self._cluster.nodes, self._hit, {"dead"}, "not dead without power")
+        found = await wait_states(
+            self._cluster.nodes, self._hit, {"dead"}, "the servers did not all die when the power was cut"
+        )
         return {"states": found, "data": msgspec.to_builtins(self._cuts)}
 
     async def heal(self) -> dict[str, Any]:
@@ -67,7 +69,7 @@ class Power:
 
     async def mend(self) -> None:
         """Repair the disks, in case a power cut failed half-way."""
-        await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "heal of the disk")
+        await every((self._cluster.nodes[name].disk.mend() for name in self._hit), "could not heal the disk")
 
 
 FAMILY = Family(

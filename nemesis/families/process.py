@@ -80,16 +80,21 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
         super().__post_init__()
         needs = NEEDS[self.action]
         if {name for name in ("signal", "period_s", "share") if getattr(self, name)} != set(needs):
-            what = f"a non-zero {' and '.join(needs)}, and nothing else" if needs else "no parameter"
-            raise ValueError(f"action {self.action} takes {what}")
+            what = (
+                f"a non-zero {' and '.join(needs)}, and no parameters of other actions"
+                if needs
+                else "none of signal, period_s and share"
+            )
+            raise ValueError(f"the action {self.action} takes {what}")
         if self.signal and (self.signal in OWN_SIGNALS or self.signal not in Signals.__members__):
             raise ValueError(
-                f"{self.signal} is not a signal, or is one of {', '.join(OWN_SIGNALS)}, which other faults send"
+                f"cannot send {self.signal}: `signal` must be the name of a signal other than "
+                f"{', '.join(OWN_SIGNALS)}, which are reserved for other faults"
             )
         if self.period_s and not 0.02 <= self.period_s <= 1.5:
             raise ValueError("period_s must be between 0.02 and 1.5")
         if self.share and not 0 < self.share <= 0.95:
-            raise ValueError("share must be more than 0 and at most 0.95")
+            raise ValueError("`share` must be more than 0 and at most 0.95")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
@@ -127,7 +132,7 @@ class Process:
             self._rounds = dict.fromkeys(self._hit, 0)
             self._loops = [asyncio.create_task(self._crash_and_start(name)) for name in self._hit]
         elif params.action == "memory":
-            await every((nodes[name].memory.limit() for name in self._hit), "limit of memory")
+            await every((nodes[name].memory.limit() for name in self._hit), "could not limit the servers' memory")
         elif params.share:
             await every((nodes[name].cpu.throttle(params.period_s, params.share) for name in self._hit), params.action)
         else:
@@ -147,9 +152,11 @@ class Process:
             evidence = await self._wait(self._undelivered, "the signal was not delivered")
             return evidence | {"states": await states(self._nodes, self._hit)}
         if action == "memory":
-            evidence = await self._wait(self._unlimited, "memory is not limited")
+            evidence = await self._wait(self._unlimited, "the memory limit did not take effect")
             return evidence | {"states": await states(self._nodes, self._hit)}
-        return await self._wait(self._no_round, f"no round of {action} was seen") | {"rounds": await self._counts()}
+        return await self._wait(self._no_round, f"the action {action} did not complete a cycle on every node") | {
+            "rounds": await self._counts()
+        }
 
     async def heal(self) -> dict[str, Any]:
         """End the action, and start the servers that are dead.
@@ -164,12 +171,14 @@ class Process:
         self._loops = []
         rounds = await self._counts()
         if self._params.share:
-            await every((self._nodes[name].cpu.throttle(0, 0) for name in self._hit), "heal of the CPU throttling")
+            await every(
+                (self._nodes[name].cpu.throttle(0, 0) for name in self._hit), "could not end the CPU throttling"
+            )
         if self._params.action in ("stop", "signal"):
             await signal_servers(self._nodes, self._hit, SIGKILL)
             await wait_states(self._nodes, self._hit, {"dead"}, "not dead")
         if self._params.action == "memory":
-            await every((self._nodes[name].memory.unlimit() for name in self._hit), "heal of memory")
+            await every((self._nodes[name].memory.unlimit() for name in self._hit), "could not remove the memory limit")
         before = await states(self._nodes, self._hit)
         # A server that has survived a limit of its memory may fail of it at any later time.
         evidence = await self._log_sizes([name for name in self._hit if before[name] == "dead"])
@@ -189,7 +198,9 @@ class Process:
     async def _undelivered(self) -> list[str]:
         number = Signals[self._params.signal]
         waiting = await asyncio.gather(*(self._nodes[name].cpu.pending(number) for name in self._hit))
-        return [f"{number.name} still waits on {name}" for name, waits in zip(self._hit, waiting, strict=True) if waits]
+        return [
+            f"{number.name} is still pending on {name}" for name, waits in zip(self._hit, waiting, strict=True) if waits
+        ]
 
     async def _unlimited(self) -> list[str]:
         """Return an objection for each process that could grow by more than SLACK_BYTES."""

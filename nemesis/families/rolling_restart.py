@@ -46,7 +46,7 @@ class RollingRestartParams(Params, frozen=True):
 
     def __post_init__(self) -> None:
         if len(set(self.order)) != len(self.order) or len(self.order) < NODES_MIN:
-            raise ValueError(f"order must name at least {NODES_MIN} nodes, each once")
+            raise ValueError(f"`order` must name at least {NODES_MIN} nodes, and must not repeat a node")
         if not 0 <= self.gap_s <= GAP_S_MAX:
             raise ValueError(f"gap_s must be between 0 and {GAP_S_MAX:g}")
 
@@ -99,7 +99,11 @@ class RollingRestart:
         return found | ({"note": f"{' '.join(self._late)} did not serve within {PATIENCE_S:g} s"} if self._late else {})
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await wait_states(self._cluster.nodes, self._last, {"dead"}, "not dead")}
+        return {
+            "states": await wait_states(
+                self._cluster.nodes, self._last, {"dead"}, "a server did not die when it was killed for its restart"
+            )
+        }
 
     async def heal(self) -> dict[str, Any]:
         return await restart_dead(self._cluster, self._hit)
@@ -107,7 +111,9 @@ class RollingRestart:
     async def _kill(self, names: Sequence[str]) -> None:
         self._hit += names
         await signal_servers(self._cluster.nodes, names, SIGKILL)
-        await wait_states(self._cluster.nodes, names, {"dead"}, "not dead")
+        await wait_states(
+            self._cluster.nodes, names, {"dead"}, "a server did not die when it was killed for its restart"
+        )
 
     async def _let_serve(self, names: Sequence[str]) -> None:
         """Wait until these nodes have served, and then for a gap."""

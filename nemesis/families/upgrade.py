@@ -41,7 +41,7 @@ class UpgradeParams(Params, frozen=True):
 
     def __post_init__(self) -> None:
         if not self.order:
-            raise ValueError("order is empty, so no node would be hit")
+            raise ValueError("`order` is empty, so no node would be upgraded; name at least one node")
 
     def named(self) -> set[str]:
         return set(self.order)
@@ -74,7 +74,11 @@ class Upgrade:
         return {"nodes": self._hit, "to": self._version}
 
     async def verify(self) -> dict[str, Any]:
-        return {"states": await wait_states(self._cluster.nodes, self._hit, {"dead"}, "not dead")}
+        return {
+            "states": await wait_states(
+                self._cluster.nodes, self._hit, {"dead"}, "a server did not stop for its upgrade"
+            )
+        }
 
     async def heal(self) -> dict[str, Any]:
         """Start the other version, and wait until the server names it. One that ends is for the checker of recovery."""
@@ -86,8 +90,8 @@ class Upgrade:
             try:
                 evidence["version"] = await self._system.running_version(node)
             except OSError as error:
-                return [] if await node.state() == "dead" else [f"it does not tell its version: {error}"]
-            return [] if evidence["version"] == self._version else [f"it says {evidence['version']}"]
+                return [] if await node.state() == "dead" else [f"the server does not report its version: {error}"]
+            return [] if evidence["version"] == self._version else [f"the server reports version {evidence['version']}"]
 
         await until(look, f"{node.name} does not run version {self._version}", LOGS, looks_max=VERSION_LOOKS_MAX)
         return evidence

@@ -71,7 +71,10 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
     if name is None:
         return None
     if len(nemesis) > 1:
-        raise UsageError(f"--nemesis {','.join(nemesis)} mixes a scenario with other names", f"give only {name}")
+        raise UsageError(
+            f"--nemesis {','.join(nemesis)} combines a scenario with other faults, but a scenario must run alone",
+            f"use --nemesis {name}",
+        )
     return shipped(name) if name in FILES else read_toml(Path(name), Scenario, HINT)
 
 

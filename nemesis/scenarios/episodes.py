@@ -56,7 +56,7 @@ def plan_scenario(
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.
     """
     if len(nodes) < NODES_MIN:
-        raise UsageError(f"the scenario {name} needs {NODES_MIN} nodes", "use more nodes")
+        raise UsageError(f"the scenario {name} needs at least {NODES_MIN} nodes", "use more nodes")
     tables = []
     for number, table in enumerate(scenario.faults, 1):
         try:
@@ -72,7 +72,10 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
         return None if failovers is None else round(failovers * failover_s, 3)
 
     if table.when and table.until is None:
-        raise UsageError("in a scenario, `when` needs `until`", HINT)
+        raise UsageError(
+            "in a scenario, a fault with `when` also needs `until`, the time at which it stops waiting for the event",
+            HINT,
+        )
     fields, ranks = family(table.kind).params.__struct_fields__, roles(nodes)
     params: dict[str, Any] = {}
     for key, value in table.params.items():
@@ -82,7 +85,7 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
         elif key in ("nodes", "order") and isinstance(value, list):
             named = [rank for each in value for rank in ranks.get(str(each), [each])]
             if unknown := [each for each in named if each not in (*nodes, MOMENT)]:
-                raise UsageError(f"there is no role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
+                raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
             params[key] = named + [each for each in nodes if key == "order" and each not in named]
         else:
             params[key] = value

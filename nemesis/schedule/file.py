@@ -65,15 +65,19 @@ def check(step: Step, nodes: Sequence[str]) -> None:
         UsageError: its times, its moment or its parameters are wrong.
     """
     if not 0 <= step.start_s < step.stop_s:
-        message = f"it lasts from {step.start_s:g} to {step.stop_s:g} s"
-        raise UsageError(message, "it must begin at 0 s or later, and end after it begins")
+        message = f"the fault cannot last from {step.start_s:g} to {step.stop_s:g} s"
+        raise UsageError(message, "a fault must begin at 0 s or later, and end after it begins")
     if step.stop_s > RUN_S_MAX:
-        raise UsageError(f"it ends at {step.stop_s:g} s, and the limit is {RUN_S_MAX:,} s", "times are in seconds")
+        raise UsageError(
+            f"the fault ends at {step.stop_s:g} s, but a run may last at most {RUN_S_MAX:,} s",
+            "check that the times are in seconds",
+        )
     if step.when:
         _check_when(step.when, step)
     elif any(isinstance(item, list | tuple) and MOMENT in item for item in step.params.values()):
         raise UsageError(
-            f'"{MOMENT}" means the node of an event, but the fault waits for no event', "add `when`, or name a node"
+            f'"{MOMENT}" stands for the node on which the awaited event occurs, but this fault waits for no event',
+            "add `when`, or name a node",
         )
     family(step.kind).check(placed(step.params, nodes[0]), nodes)
 
@@ -83,19 +87,26 @@ def _check_when(when: When, step: Step) -> None:
         raise UsageError(f"unknown event {when.moment!r}", f"choose one of {', '.join(MOMENTS)}")
     if bool(when.pattern) != (when.moment == LOG_LINE):
         raise UsageError(
-            f"{when.moment!r} with the pattern {when.pattern!r}",
+            f"the event {when.moment!r} cannot be used with the pattern {when.pattern!r}",
             f"{LOG_LINE!r} needs a pattern, and no other event allows one",
         )
     try:
         re.compile(when.pattern)
     except (re.error, RecursionError, OverflowError) as error:
         raise UsageError(
-            f"pattern {when.pattern!r} is not a valid regular expression: {error}", "see Python's module re"
+            f"pattern {when.pattern!r} is not a valid regular expression: {error}",
+            "use the syntax of Python's `re` module",
         ) from error
     if when.delay_ms < 0 or when.lasts_s <= 0:
-        raise UsageError("the fault would end before it begins", "delay_ms must be at least 0, and lasts_s more than 0")
+        raise UsageError(
+            "the fault has a negative delay, or a duration that is not positive",
+            "delay_ms must be at least 0, and lasts_s more than 0",
+        )
     if latest_s(step) <= step.start_s:
-        message = f"from {step.start_s:g} to {step.stop_s:g} s there is no time to wait for {when.moment!r}"
+        message = (
+            f"the fault's window from {step.start_s:g} to {step.stop_s:g} s leaves no time to "
+            f"wait for the event {when.moment!r}"
+        )
         raise UsageError(message, "stop_s must be later than start_s + delay_ms + lasts_s")
 
 

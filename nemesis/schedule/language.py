@@ -27,7 +27,7 @@ from kingslayer.options.settings_files import read_toml
 SUFFIX: Final = ".toml"
 ALL: Final = "all"
 WEIGHT_MAX: Final = 1000
-HINT: Final = "docs/how-to-schedule.md shows the language"
+HINT: Final = "docs/how-to-schedule.md describes the format of schedule files"
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -102,7 +102,9 @@ def read_exact(path: Path, nodes: Sequence[str], time_limit_s: float, random: Ra
     """
     tables = read_toml(path, _File, HINT)
     if tables.phase:
-        raise UsageError(f"{path}: --schedule takes no [[phase]]", "give this file to --nemesis")
+        raise UsageError(
+            f"{path}: --schedule does not accept a file with [[phase]] tables", "pass this file to --nemesis instead"
+        )
     return plan((), _fixed(path, tables, nodes, time_limit_s, RUN_S_MAX, random), nodes, random)
 
 
@@ -113,13 +115,19 @@ def _fixed(
     if (episode := tables.episode) is None:
         return fixed_steps(path, tables.fault, nodes, latest_s, random)
     if tables.phase or not tables.fault:
-        raise UsageError(f"{path}: [episode] needs a [[fault]], and allows no [[phase]]", HINT)
+        raise UsageError(
+            f"{path}: a file with an [episode] table must have at least one [[fault]] and no [[phase]]", HINT
+        )
     if number := next((at for at, each in enumerate(tables.fault, 1) if each.when and each.until is None), 0):
-        raise UsageError(f"{path}: [[fault]] {number}: in an episode, `when` needs `until`", HINT)
+        raise UsageError(
+            f"{path}: [[fault]] {number}: in an episode, a fault with `when` also needs `until`, "
+            "the time at which it stops waiting for the event",
+            HINT,
+        )
     faults = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
     steps = repeated(faults, episode.first, episode.rest, time_limit_s - episode.rest)
     if (end_s := max(step.stop_s for step in steps)) > latest_s:
-        message = f"{path}: the first episode ends at {end_s:g} s, but the run at {time_limit_s:g} s"
+        message = f"{path}: the first episode ends at {end_s:g} s, which is too late for a run of {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit")
     return steps
 
@@ -139,14 +147,14 @@ def fixed_steps(
         fixed.append(step)
     if found := first_conflict(fixed):
         other, number = sorted(at + 1 for at in found[:2])
-        message = f"it conflicts with [[fault]] {other}: both change {found[2]} at the same time"
+        message = f"this fault conflicts with [[fault]] {other}: both change {found[2]} at the same time"
         raise UsageError(f"{path}: [[fault]] {number}: {message}", "change their times or nodes")
     return fixed
 
 
 def _parsed(path: Path) -> _File:
     if not path.exists():
-        hint = "--nemesis takes names of faults, or a file in the schedule language"
+        hint = "--nemesis takes names of faults, or the path of a TOML schedule file"
         raise UsageError(f"{path}: No such file or directory", hint)
     tables = read_toml(path, _File, HINT)
     if not tables.phase and not tables.fault:
@@ -165,8 +173,11 @@ def _phases(
     """Return the phases with their times. Phases without a length share the time that the others leave."""
     given_s = sum(table.seconds or 0 for table in tables)
     if given_s > time_limit_s:
-        message = f"{path}: the phases take {given_s:g} s, but the run only {time_limit_s:g} s"
-        raise UsageError(message, "give a longer --time-limit, or remove the seconds of one phase")
+        message = f"{path}: the phases take {given_s:g} s, but the run lasts only {time_limit_s:g} s"
+        raise UsageError(
+            message,
+            "give a longer --time-limit, or remove `seconds` from one phase so that it takes the remaining time",
+        )
     rest_s = (time_limit_s - given_s) / max(1, sum(table.seconds is None for table in tables))
     start_s, phases = 0.0, []
     for number, table in enumerate(tables, 1):
@@ -188,9 +199,14 @@ def _phase(table: _Phase, start_s: float, stop_s: float, interval_s: float, ever
     weights |= {family(name).name: weight for name, weight in given.items() if name != ALL}
     if wrong := [name for name, weight in given.items() if not 0 <= weight <= WEIGHT_MAX]:
         message = f"faults: the weight of {wrong[0]} is not between 0 and {WEIGHT_MAX}"
-        raise UsageError(message, "0 leaves a family out, 2 doubles its share")
+        raise UsageError(
+            message, "a weight of 0 disables a fault, and 2 makes it twice as frequent as a fault with weight 1"
+        )
     if table.overlap < 1:
-        raise UsageError(f"overlap: {table.overlap} is less than 1", "give 1 for one fault at a time, or more")
+        raise UsageError(
+            f"`overlap` is {table.overlap}, but must be at least 1",
+            "give the number of faults that may be active at once",
+        )
     if stop_s <= start_s:
         raise UsageError("no time is left for this phase", "set its key `seconds`, or give a longer --time-limit")
     return Phase(start_s, stop_s, interval_s if table.interval is None else table.interval, weights, table.overlap)
@@ -200,22 +216,24 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
     params = _filled(table.kind, table.params, nodes, random)
     if table.when:
         if table.at is not None:
-            raise UsageError("it has both `at` and `when`", "give only one of them")
+            raise UsageError("the fault has both `at` and `when`", "give only one of them")
         after_s = table.delay_ms / 1000 + table.lasts
         start_s = 0.0 if table.start is None else table.start
         stop_s = time_limit_s if table.until is None else round(table.until + after_s, 9)
         when = When(moment=table.when, pattern=table.pattern, delay_ms=table.delay_ms, lasts_s=table.lasts)
     else:
         if table.at is None:
-            raise UsageError("it has neither `at` nor `when`", "give the time or the event at which the fault begins")
+            raise UsageError(
+                "the fault has neither `at` nor `when`", "give the time or the event at which the fault begins"
+            )
         if table.pattern or table.delay_ms or table.start is not None or table.until is not None:
             raise UsageError(
-                "pattern, delay_ms, from and until apply only to a fault that waits for an event",
+                "`pattern`, `delay_ms`, `from` and `until` apply only to a fault that waits for an event",
                 "add `when`, or remove them",
             )
         start_s, stop_s, when = table.at, round(table.at + table.lasts, 9), None
     if stop_s > time_limit_s:
-        message = f"it may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
+        message = f"the fault may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"
         raise UsageError(message, "give a longer --time-limit, or begin the fault earlier")
     return Step(
         fault=0, kind=table.kind, start_s=start_s, stop_s=stop_s, params=params, when=when, episode=table.episode

@@ -72,8 +72,10 @@ def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
                 return other, at, common
         active.append(at)
         if len(active) > ACTIVE_FAULTS_MAX:
-            message = f"more than {ACTIVE_FAULTS_MAX} faults are active at {steps[at].start_s:g} s"
-            raise UsageError(message, "give them different times")
+            message = (
+                f"the schedule exceeds the limit of {ACTIVE_FAULTS_MAX} simultaneous faults at {steps[at].start_s:g} s"
+            )
+            raise UsageError(message, "move some of these faults to other times")
     return None
 
 
@@ -84,7 +86,7 @@ def check_count(count: float) -> None:
         UsageError: it may not.
     """
     if count > STEPS_MAX:
-        message = f"the run would have {count:,.0f} faults, and the limit is {STEPS_MAX:,}"
+        message = f"the run would have {count:,.0f} faults, but the limit is {STEPS_MAX:,}"
         raise UsageError(message, "give a shorter time limit, a longer interval, or fewer steps")
 
 

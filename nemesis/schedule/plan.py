@@ -157,7 +157,10 @@ class _Planner:
             each.check_count(len(self.nodes))
         if phase.interval_s < INTERVAL_S_MIN or length_s < INTERVAL_S_MIN:
             shorter = min(phase.interval_s, length_s)
-            message = f"{shorter:g} s are too short for a fault"
+            message = (
+                f"a fault interval or phase of {shorter:g} s is too short for a fault; "
+                f"the minimum is {INTERVAL_S_MIN:g} s"
+            )
             raise UsageError(message, "give a longer interval or time limit")
         lead_s = min(phase.interval_s / 3, LEAD_S_MAX, length_s / 3)
         count = max(1, int((length_s - lead_s) / phase.interval_s))

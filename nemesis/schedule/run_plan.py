@@ -147,8 +147,8 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
     if files:
         if len(config.nemesis) > 1:
             raise UsageError(
-                f"--nemesis {','.join(config.nemesis)} mixes a file with other names",
-                "give names of families, or one file that names them all",
+                f"--nemesis {','.join(config.nemesis)} combines a schedule file with other faults",
+                "give either names of faults, or one file that lists all of them",
             )
         every = expand([language.ALL], missing)
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
@@ -164,7 +164,11 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
     schedule = language.read_exact(path, nodes, config.time_limit_s, random) if is_toml else file.load(path, nodes)
     for step in schedule.steps if families is not None else ():
         if step.when or step.kind not in (families or ()):
-            why = "only a cluster has moments" if step.when else f"this run has no {step.kind} among its faults"
+            why = (
+                "it waits for an event (`when`), which works only in a test of a cluster"
+                if step.when
+                else f"this run does not support the fault {step.kind}"
+            )
             raise UsageError(f"{path}: fault {step.fault} is not possible, because {why}")
     return schedule
 
@@ -219,13 +223,18 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
     """
     for step in schedule.steps:
         if step.when and step.when.moment != LOG_LINE and not isinstance(system, HasStatus):
-            message = f"{system.name} cannot be watched for {step.when.moment!r}: its nodes do not report their roles"
-            raise UsageError(message, f"wait for a {LOG_LINE!r}, or use another system")
+            message = (
+                f"a fault cannot wait for the event {step.when.moment!r}, "
+                f"because the nodes of {system.name} do not report their roles"
+            )
+            raise UsageError(message, f"wait for the event {LOG_LINE!r} instead, or use another system")
     named = (name for name in config.nemesis if name in FAMILIES)
     for name in dict.fromkeys((*named, *families_of(schedule))):
         if reason := family(name).why_impossible(backend, system):
             message = f"the fault `{name}` is not available for {system.name} on the backend {backend.name}: {reason}"
             raise ImpossibleFault(message, f"remove {name} from --nemesis, or use another system or --backend", name)
     if config.client_processes and CLIENT_PROCESSES in backend.lacks:
-        message = f"no client processes with the backend {backend.name}: {backend.lacks[CLIENT_PROCESSES]}"
+        message = (
+            f"--client-processes is not available on the backend {backend.name}: {backend.lacks[CLIENT_PROCESSES]}"
+        )
         raise UsageError(message, "remove --client-processes, or use another system or --backend")

@@ -28,7 +28,7 @@ def __getattr__(name: str) -> Any:
     if f"{__name__}.{name}" in old_names.MODULES:  # `import kingslayer` was enough to reach a module that was loaded
         return import_module(f"{__name__}.{name}")
     if name not in _HOMES:
-        raise AttributeError(f"kingslayer has no {name!r}; choose one of {', '.join(__all__)}")
+        raise AttributeError(f"kingslayer has no attribute {name!r}; choose one of {', '.join(__all__)}")
     value = globals()[name] = getattr(import_module(_HOMES[name]), name)
     return value
 

@@ -53,6 +53,9 @@ def _greeting(job: str, due: float | datetime | None) -> tuple[int, bytes]:
     """Return the port of the harness, and the line with which a job begins."""
     port = job.rpartition("-")[2] if isinstance(job, str) else ""
     if not port.isdecimal():
-        raise ValueError(f"run_job got {job!r}: pass it the string that submit received")
+        raise ValueError(
+            f"run_job was called with {job!r}, which is not the name of a kingslayer job; "
+            "pass the string that your `submit` function received"
+        )
     time = "" if due is None else f" {due.timestamp() if isinstance(due, datetime) else float(due)}"
     return int(port), f"{job} {os.environ.get(WORKER, '')}{time}\n".encode()

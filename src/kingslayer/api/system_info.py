@@ -66,9 +66,15 @@ class SystemInfo:
     def check(self) -> None:
         """Raise ContractError if a value that hunts use is wrong."""
         if not isinstance(self.failover_s, int | float) or not 0 <= self.failover_s <= FAILOVER_MAX_S:
-            raise ContractError(f"`failover_s` is {self.failover_s!r}", f"give 0 to {FAILOVER_MAX_S} seconds")
+            raise ContractError(
+                f"the System's `failover_s` is {self.failover_s!r}, which is not a valid failover time",
+                f"give a number of seconds from 0 to {FAILOVER_MAX_S}",
+            )
         if not isinstance(self.survives, list | tuple | set | frozenset):
-            raise ContractError(f"`survives` is {self.survives!r}", 'give names of faults, such as ("kill", "pause")')
+            raise ContractError(
+                f"the System's `survives` is {self.survives!r}, but must be a list, a tuple or a set",
+                'list the faults that the system should survive, such as ("kill", "pause")',
+            )
 
 
 _FIELDS: Final = tuple(each.name for each in fields(SystemInfo) if each.name not in ("small", "detects_damage"))

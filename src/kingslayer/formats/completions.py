@@ -16,8 +16,9 @@ from kingslayer.formats.records import INVOKE, Records
 from kingslayer.history.columns import ABSENT
 
 _HINT: Final = (
-    "record invocations too, or `start` and `end` of each operation (--rename maps other names to them). "
-    "For transactions, choose a level without real time, such as --consistency serializable"
+    "record the invocations too, "
+    "or give each operation a `start` and an `end` (use --rename if they have other names). "
+    "For transactions, you can choose a level that ignores real-time order, such as --consistency serializable"
 )
 
 Rows = NDArray[np.int64]

@@ -103,8 +103,8 @@ def load(path: Path, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
     try:
         return read(Text.of(path), name, choices)
     except MemoryError:
-        reason = f"{name_of(path)}: too large for the memory that this process may use"
-        raise HistoryError(reason, "check it with more memory, or split it by key") from None
+        reason = f"{name_of(path)}: the file is too large for the memory that this process may use"
+        raise HistoryError(reason, "allow the process more memory, or split the history by key") from None
 
 
 def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:

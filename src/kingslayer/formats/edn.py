@@ -90,7 +90,7 @@ def read(text: str) -> Any:
     """
     found = list(read_all(text))
     if len(found) != 1:
-        raise EdnError(found[1][0] if found else len(text), "one value was expected")
+        raise EdnError(found[1][0] if found else len(text), "exactly one value was expected")
     return found[0][1]
 
 
@@ -191,7 +191,7 @@ class _Reader:
                     yield began, value
         self.end = len(self._text)
         if stack:
-            raise EdnError(stack[-1].offset, f"{stack[-1].word} is never completed")
+            raise EdnError(stack[-1].offset, f"the input ends inside the value that begins with {stack[-1].word}")
         if closing:
             raise EdnError(max(start - 1, 0), f"the opening bracket is never closed by {closing}")
 
@@ -223,10 +223,10 @@ def _fully(word: str, offset: int) -> Any:
 
 def _close(stack: list[_Open], word: str, offset: int) -> Any:
     if not stack:
-        raise EdnError(offset, f"{word} has no opening bracket")
+        raise EdnError(offset, f"the closing bracket {word} has no opening bracket")
     opened = stack.pop()
     if _CLOSING.get(opened.word) != word:
-        raise EdnError(offset, f"{word} does not close {opened.word}")
+        raise EdnError(offset, f"the closing bracket {word} does not match the opening {opened.word}")
     items = opened.items
     if word != "}":
         return tuple(items)
@@ -236,7 +236,7 @@ def _close(stack: list[_Open], word: str, offset: int) -> Any:
         raise EdnError(opened.offset, "a map has a key without a value")
     fields = Map(zip(items[::2], items[1::2], strict=True))
     if 2 * len(fields) != len(items):
-        raise EdnError(opened.offset, "a map has a key twice")
+        raise EdnError(opened.offset, "a map has the same key twice")
     return fields
 
 
@@ -247,7 +247,7 @@ def _set(items: list[Any], offset: int) -> Any:
         return elements
     texts = {repr(item): item for item in items}
     if len(texts) != len(items):
-        raise EdnError(offset, "a set has an element twice")
+        raise EdnError(offset, "a set has the same element twice")
     return tuple(texts[text] for text in sorted(texts))
 
 
@@ -255,7 +255,7 @@ def _tagged(tag: _Open, value: Any) -> Any:
     name = tag.word[1:]
     if not name.startswith(":"):
         if not NAME.fullmatch(name):
-            raise EdnError(tag.offset, f"{tag.word} is not a tag")
+            raise EdnError(tag.offset, f"{tag.word} is not a valid tag")
         return Tagged(name, value)
     if not isinstance(value, Map):
         raise EdnError(tag.offset, f"{tag.word} must be followed by a map")

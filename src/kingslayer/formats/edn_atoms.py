@@ -105,7 +105,7 @@ def atom(word: str, offset: int) -> Any:
     first = word[0]
     if first == ":":
         if not _KEYWORD.fullmatch(word):
-            raise EdnError(offset, f"{word} is not a keyword")
+            raise EdnError(offset, f"{word} is not a valid keyword")
         return Keyword(word[1:])
     if first == '"':
         return _string(word, offset)
@@ -115,12 +115,12 @@ def atom(word: str, offset: int) -> Any:
         return _CONSTANTS[word]
     if first == "#":
         if word not in SPECIAL:
-            raise EdnError(offset, f"{word} is not a value")
+            raise EdnError(offset, f"{word} is not a valid value")
         return SPECIAL[word]
     if first.isdecimal() or (first in "+-" and word[1:2].isdecimal()):
         return _number(word, offset)
     if not NAME.fullmatch(word):
-        raise EdnError(offset, f"{word} is not a value")
+        raise EdnError(offset, f"{word} is not a valid value")
     return Symbol(word)
 
 
@@ -129,7 +129,7 @@ def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
         raise EdnError(offset, TOO_MANY_DIGITS)
     match = _NUMBER.fullmatch(word) if word.isascii() else None
     if match is None:
-        raise EdnError(offset, f"{word[:40]} is not a number")
+        raise EdnError(offset, f"{word[:40]} is not a valid number")
     sign = -1 if word[0] == "-" else 1
     try:
         if match["integer"]:
@@ -145,12 +145,12 @@ def _number(word: str, offset: int) -> int | float | Fraction | Decimal:
         base = 16 if match["hex"] else 8 if match["octal"] else int(match["radix"])
         return sign * int(digits, base)
     except (ValueError, ZeroDivisionError, InvalidOperation) as error:
-        raise EdnError(offset, str(error) if match["float"] else f"{word} is not a number") from error
+        raise EdnError(offset, str(error) if match["float"] else f"{word} is not a valid number") from error
 
 
 def _string(word: str, offset: int) -> str:
     if len(word) < 2 or word[-1] != '"':
-        raise EdnError(offset, "a string is never closed")
+        raise EdnError(offset, "a string is never closed by a quotation mark")
     if "\\" not in word:
         return word[1:-1]
 
@@ -161,7 +161,7 @@ def _string(word: str, offset: int) -> str:
         if escape[0] in "01234567":
             return chr(int(escape, 8))
         if escape not in ESCAPES:
-            raise EdnError(offset + 1 + match.start(), f"\\{escape} is not an escape in a string")
+            raise EdnError(offset + 1 + match.start(), f"\\{escape} is not a valid escape sequence in a string")
         return ESCAPES[escape]
 
     return _whole(_ESCAPE.sub(plain, word[1:-1]), offset)
@@ -177,7 +177,7 @@ def _char(word: str, offset: int) -> Char:
         return Char(_whole(chr(int(name[1:], 16)), offset))
     if re.fullmatch(r"o[0-3]?[0-7]{1,2}", name):
         return Char(chr(int(name[1:], 8)))
-    raise EdnError(offset, f"{word} is not a character")
+    raise EdnError(offset, f"{word} is not a valid character literal")
 
 
 def _whole(text: str, offset: int) -> str:
@@ -185,4 +185,4 @@ def _whole(text: str, offset: int) -> str:
     try:
         return text.encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeDecodeError as error:
-        raise EdnError(offset, "half of a surrogate pair") from error
+        raise EdnError(offset, "a Unicode escape is only half of a surrogate pair") from error

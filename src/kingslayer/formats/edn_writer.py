@@ -42,7 +42,7 @@ def write(value: Any) -> str:
         return f"{value}M"
     if isinstance(value, Tagged):
         return f"#{value.tag} {write(value.value)}"
-    raise TypeError(f"{type(value).__name__} has no form in EDN")
+    raise TypeError(f"a value of type {type(value).__name__} cannot be written as EDN")
 
 
 _WRITTEN_ESCAPES: Final = {ord(plain): f"\\{escape}" for escape, plain in ESCAPES.items()}

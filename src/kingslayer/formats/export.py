@@ -50,7 +50,9 @@ def export(source: Imported, to: str, path: Path) -> None:
             write_parquet(source.history, partial)
         partial.replace(path)
     except OSError as error:
-        raise ClusterError(f"{path}: {error.strerror or error}", "choose another place with --output") from error
+        raise ClusterError(
+            f"cannot write {path}: {error.strerror or error}", "choose another path with --output"
+        ) from error
     finally:
         partial.unlink(missing_ok=True)
 
@@ -62,7 +64,7 @@ def ending(to: str) -> str:
         UsageError: there is no such format.
     """
     if to not in _ENDINGS:
-        raise UsageError(f"cannot export to {to!r}", f"choose one of {', '.join(_ENDINGS)}")
+        raise UsageError(f"cannot export to the unknown format {to!r}", f"choose one of {', '.join(_ENDINGS)}")
     return _ENDINGS[to]
 
 
@@ -156,7 +158,9 @@ def write_parquet(history: History, path: Path) -> None:
         import pyarrow
         import pyarrow.parquet
     except ImportError as error:
-        raise UsageError("Parquet needs pyarrow, which is not installed", install_extra("parquet")) from error
+        raise UsageError(
+            "exporting to Parquet needs the package pyarrow, which is not installed", install_extra("parquet")
+        ) from error
     events = history.events
     table = pyarrow.table(
         {

@@ -24,6 +24,6 @@ def history_in(folder: Path) -> Path | None:
         if found := next((file for file in files if file.is_file()), None):
             return found
         if binary := next((name for name in ("test.jepsen", "test.fressian") if (place / name).is_file()), None):
-            hint = "let Jepsen write history.edn: lein run analyze, or jepsen.store/write-history!"
-            raise HistoryError(f"{place / binary}: kingslayer does not read this binary format", hint)
+            hint = "have Jepsen write history.edn: run `lein run analyze`, or call jepsen.store/write-history!"
+            raise HistoryError(f"{place / binary}: kingslayer does not read Jepsen's binary format", hint)
     return None

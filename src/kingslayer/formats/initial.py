@@ -56,7 +56,9 @@ def begin_with(
     """
     f, kinds = CREATED.get(model, ("", ()))
     if type(initial) not in kinds:
-        raise UsageError(f"--initial {json.dumps(initial)} does not fit the model {model or '(none)'}", _HINT)
+        raise UsageError(
+            f"--initial {json.dumps(initial)} is not a valid initial value for the model {model or '(none)'}", _HINT
+        )
     if kinds != (str,) and _texts(initial):
         initial = _spelled(initial, _texts(records.values.items))
     parts = initial if kinds == (list,) else [initial]

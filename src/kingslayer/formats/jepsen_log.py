@@ -66,7 +66,9 @@ def _records(file: Text, renames: Renames) -> Records:
         place = Place(file.path, line)
         rest = _REST.fullmatch(match["rest"])
         if rest is None:
-            raise place.error("an event needs a process, a type, an f and a value")
+            raise place.error(
+                "this line is not a complete event: expected a process, a type, an operation name (:f) and a value"
+            )
         kind, f = renames.type(rest["type"]), renames.operation(rest["f"])
         written, process = rest["value"], match["process"]
         client = process[0] != ":"

@@ -163,7 +163,7 @@ def _objects(text: str) -> Iterator[tuple[int, Any]]:
 def _punctuation(text: str, at: int, expected: str) -> bool:
     """Return whether the character at `at`, which must be one of `expected`, is a closing bracket."""
     if at >= len(text) or text[at] not in expected:
-        raise json.JSONDecodeError(f"{' or '.join(expected)} was expected", text, at)
+        raise json.JSONDecodeError(f"{' or '.join(map(repr, expected))} was expected", text, at)
     return text[at] == "]"
 
 

@@ -17,7 +17,7 @@ def finite(text: str) -> float:
     """
     number = float(text)
     if math.isinf(number):
-        raise ValueError(f"{cut(text, 40)} is beyond the range of a double")
+        raise ValueError(f"the number {cut(text, 40)} is too large for a 64-bit float")
     return number
 
 
@@ -45,7 +45,7 @@ def _refuse_constant(name: str) -> Any:
 def _without_repeats(members: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(members)
     if len(found) < len(members):
-        raise ValueError("an object has a field twice")
+        raise ValueError("an object has the same field twice")
     return found
 
 

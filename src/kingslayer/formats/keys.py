@@ -37,15 +37,20 @@ def take_keys(
     if not keyed:
         if records.triple >= 0:
             key, (old, new) = records.values.items[records.value[records.triple]]
-            reason = f"the value of a cas is {[key, old, new]!r} and not [old new], and the other values have no key"
-            raise records.place(records.triple).error(reason, "is every value [key value]? Then add --keyed")
+            reason = (
+                f"the value of a cas is {[key, old, new]!r}, "
+                "but [old new] was expected because the other values have no key"
+            )
+            raise records.place(records.triple).error(
+                reason, "if every value in the file has the form [key value], add --keyed"
+            )
         return np.where(own == ABSENT, NULL, own)
     values, whole = records.values, records.value[invoked]
     key = values.first[whole]
     if np.any(key == ABSENT):
         row = int(invoked[key == ABSENT].min())
         shown = records.values.items[records.value[row]]
-        raise records.place(row).error(f"the value of an operation is {shown!r} and not [key value]")
+        raise records.place(row).error(f"the value of an operation is {shown!r}, but must have the form [key value]")
     _hold_cas(records, invoked)
     _take_from_answers(records, invoked, completed, key)
     records.value[invoked] = values.second[whole]
@@ -61,7 +66,7 @@ def _hold_cas(records: Records, invoked: Rows) -> None:
         row = int(wrong.min())
         shown = records.values.items[records.value[row]]
         hint = "the values of this file were read as [key value]. If they have no keys, add --no-keyed"
-        raise records.place(row).error(f"the value of a cas is {shown!r} and not [key [old new]]", hint)
+        raise records.place(row).error(f"the value of a cas is {shown!r}, but must have the form [key [old new]]", hint)
 
 
 def _looks_keyed(records: Records, invoked: Rows) -> bool:
@@ -87,8 +92,13 @@ def _looks_keyed(records: Records, invoked: Rows) -> bool:
     if not len(spoken_for):
         return False
     one, other = int(invoked[spoken_for].min()), int(invoked[spoken_against].min())
-    reason = f"this value is not [key value], but the one in line {records.line(one)} looks like it"
-    raise records.place(other).error(reason, "say which one is right: --keyed or --no-keyed")
+    reason = (
+        "cannot tell whether the values include keys: "
+        f"the one in line {records.line(one)} looks like [key value], but the one in this line does not"
+    )
+    raise records.place(other).error(
+        reason, "add --keyed if the values have the form [key value], or --no-keyed if they do not"
+    )
 
 
 def _take_from_answers(records: Records, invoked: Rows, completed: Rows, key: NDArray[np.int32]) -> None:
@@ -106,6 +116,6 @@ def _take_from_answers(records: Records, invoked: Rows, completed: Rows, key: ND
         row = int(wrong.min())
         name = records.values.items[int(wanted[rows == row][0])]
         shown = records.values.items[records.value[row]]
-        reason = f"the value of an operation on key {name!r} is {shown!r} and not [key value]"
+        reason = f"the value of an operation on key {name!r} is {shown!r}, but must have the form [key value]"
         raise records.place(row).error(reason)
     records.value[rows] = np.where(fits, records.values.second[whole], NULL)

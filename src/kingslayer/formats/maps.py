@@ -87,7 +87,7 @@ class Maps:
         """
         place = Place(self._path, line)
         if not isinstance(fields, dict):
-            raise place.error(f"an event is a map, and not {_shown(fields)}")
+            raise place.error(f"an event must be a map, but this one is {_shown(fields)}")
         try:
             if self._are_operations is None:
                 self._are_operations = self._is_operation(self._sorted(fields, place, MEMBERS))
@@ -95,7 +95,7 @@ class Maps:
             if self._are_operations and "start" in found.known:
                 self._keep_operation(found)
             elif self._are_operations and type(_process(found)) is int:
-                raise found.lacks("start", "the operation has no start")
+                raise found.lacks("start", "the operation has no start time")
             else:
                 self._add_event(found, self._type(found), self._time(found, "time"))
         except (ValueError, RecursionError) as error:  # of as_json
@@ -135,7 +135,7 @@ class Maps:
         """Refuse operations of which none has an end, or an output. They would seem unknown, or to have read null."""
         for _, _, outcome, found in self._operations:
             if found.others and "type" not in found.known and "end" not in self._present:
-                raise found.lacks("end", "no operation has an end")
+                raise found.lacks("end", "no operation has an end time")
             if self._present & {"input", "output", "value"} != {"input"}:
                 return
             if outcome == "ok" and self._f(found) in ANSWERS:
@@ -159,7 +159,7 @@ class Maps:
                 if value is not None and name not in self._harmless:
                     found.others[name] = value
             elif (name := _PORCUPINE.get(name, name)) in found.known:
-                raise place.error(f"the event has two fields for its {name}", "remove one of them")
+                raise place.error(f"the event has two fields that both mean `{name}`", "remove one of them")
             elif value is not None or name in ("value", "observed", "key"):
                 found.known[name] = value
             else:
@@ -186,7 +186,9 @@ class Maps:
             if name == "value" and found.known.get(name) is not None:
                 name = "output"
             if name in taken and found.known[name] != value:
-                raise found.place.error(f"--rename gives this event two fields for its {name}", "rename only one")
+                raise found.place.error(
+                    f"after --rename, this event has two fields called `{name}`", "rename only one of them"
+                )
             taken.add(name)
             found.known[name] = value
 
@@ -210,10 +212,13 @@ class Maps:
         start = self._time(found, "start")
         end = self._time(found, "end") if outcome in ("ok", "fail") else start  # an unknown outcome has no end
         if end is None and outcome == "ok":
-            raise found.lacks("end", "the operation is ok, but has no end")
+            raise found.lacks("end", "the operation has the type ok, but has no end time")
         assert start is not None
         if end is not None and end < start:
-            raise found.place.error("the operation ends before it begins", "if it never ended, leave its end out")
+            raise found.place.error(
+                "the operation ends before it begins",
+                "correct its times; if the operation never completed, leave out its end time",
+            )
         found.known.pop("index", None)  # it numbers the operations, and not their events
         self._operations.append((start, start if end is None else end, outcome, found))
 
@@ -223,8 +228,10 @@ class Maps:
             return outcome
         if self._f(found) in (*TRIES, ""):  # one without a name is refused for that
             return "ok"
-        hint = "if that means that it failed, add --rename false=fail; if it succeeded, add --rename false=ok"
-        raise found.place.error("the operation is ok, but returned false", hint)
+        hint = "if false means that the operation failed, add --rename false=fail; otherwise add --rename false=ok"
+        raise found.place.error(
+            "the operation is recorded as ok but returned false, so it is unclear whether it took effect", hint
+        )
 
     def _add_operation(self, found: _Map, start: int | float, end: int | float, outcome: str) -> None:
         known = found.known
@@ -287,11 +294,13 @@ class Maps:
             return None
         if (read := read_time(written)) is None:
             hint = "write times as numbers, or like 2025-01-31T23:59:59.123456Z"
-            raise found.place.error(f"the {member} is {_shown(written)} and neither a number nor an ISO date", hint)
+            raise found.place.error(
+                f"the {member} is {_shown(written)}, which is neither a number nor an ISO date", hint
+            )
         time, form = read
         if form != (self._time_form or form):
-            reason = f"the {member} is {form}, but the times before it are each {self._time_form}"
-            raise found.place.error(reason, "write all times in one form")
+            reason = f"the {member} is {form}, but each earlier time in the file is {self._time_form}"
+            raise found.place.error(reason, "write all times in the same format")
         self._time_form = form
         return time
 
@@ -319,7 +328,7 @@ def _refuse_misspelt(found: _Map) -> None:
     """Refuse a member such as "vclue" in place of `value`. Without its value, a read would look like a read of null."""
     for name in found.others:
         if (meant := _meant(name)) and meant not in found.known:
-            raise found.place.error(f'unknown field "{name}": is it meant to be "{meant}"?', rename_hint([name], meant))
+            raise found.place.error(f'unknown field "{name}": did you mean "{meant}"?', rename_hint([name], meant))
 
 
 @lru_cache(maxsize=256)
@@ -335,12 +344,15 @@ def _process(found: _Map) -> int | str:
     if type(value) is int and 0 <= value < _INTEGER_MAX:
         return value
     if type(value) is int and value > 0:
-        raise found.place.error("the number of a process needs more than 64 bits", "number the clients from 0")
+        raise found.place.error("the process number does not fit into 64 bits", "number the clients from 0")
     if isinstance(value, Keyword | Symbol):
         return str(to_json(value))
     if isinstance(value, str):
         return int(value) if _DIGITS.fullmatch(value) else value
-    reason = f"the process is {_shown(value)}; clients have integers, and only the nemesis and nodes have names"
+    reason = (
+        f"the process is {_shown(value)}, but a client's process must be a non-negative integer; "
+        "only the nemesis and nodes may have names"
+    )
     raise found.place.error(reason)
 
 
@@ -356,7 +368,10 @@ def _name(value: Any, place: Place) -> str:
         return value
     if type(value) is int:  # the number of an enumeration, for --rename
         return str(value)
-    raise place.error(f"{_shown(value)} is not a name")
+    raise place.error(
+        f"{_shown(value)} is not valid as an operation name or an event type: "
+        "expected a keyword, a string or an integer"
+    )
 
 
 def _index(found: _Map) -> int | None:
@@ -365,7 +380,7 @@ def _index(found: _Map) -> int | None:
         return value
     if type(value) is str and _DIGITS.fullmatch(value):
         return int(value)
-    raise found.place.error(f"the index is {_shown(value)} and not an integer")
+    raise found.place.error(f"the index is {_shown(value)}, but must be a 64-bit integer")
 
 
 def _shown(value: Any) -> str:

@@ -71,7 +71,10 @@ class Renames:
         for text in (pair for each in texts for pair in each.split(",")):
             old, equals, new = text.rpartition("=")
             if not equals or not plain(old):
-                raise UsageError(f"--rename {text}: not OLD=NEW", "write it like --rename data=value,get=read")
+                raise UsageError(
+                    f"--rename {text} is not OLD=NEW: expected an old name, an equals sign and a new name",
+                    "write it like --rename data=value,get=read",
+                )
             pairs.append((plain(old), plain(new)))
         return cls(tuple(pairs))
 
@@ -88,7 +91,10 @@ class Renames:
             if (old, new) not in self.used:
                 kinds = {"field": self.members, "type": self._types, "value": self._values}
                 kind = next((kind for kind, names in kinds.items() if names.get(old) == new), "operation")
-                hint = "correct or remove it. The new name says what is renamed: see docs/how-to-import.md"
+                hint = (
+                    "correct or remove this rename. The new name decides whether a field, a type, "
+                    "a value or an operation is renamed: see docs/how-to-import.md"
+                )
                 raise UsageError(f'{path}: --rename {old}={new} matches nothing: no {kind} is called "{old}"', hint)
 
     @cached_property

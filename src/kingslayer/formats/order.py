@@ -117,7 +117,7 @@ def _refuse_repeated_index(records: Records) -> None:
     order = np.argsort(records.number, kind="stable")
     again = np.flatnonzero(np.diff(records.number[order]) == 0)
     first, second = order[again[0]], order[again[0] + 1]
-    reason = f"line {records.line(int(first))} has the index {records.number[second]}, too"
+    reason = f"this event has the same index, {records.number[second]}, as the event in line {records.line(int(first))}"
     raise records.place(second).error(reason, _JOINED)
 
 
@@ -126,7 +126,9 @@ def _refuse_some_times(records: Records) -> None:
     timed = records.time != MISSING
     times = records.time[timed & (records.process >= 0)]
     if np.any(times[1:] < times[:-1]):
-        reason = "this event has no time, but others have, and their lines are not in order"
+        reason = (
+            "the events cannot be ordered: this event has no time, and the events that have one are not in time order"
+        )
         raise records.place(int(np.argmin(timed))).error(reason, _JOINED)
 
 
@@ -152,13 +154,13 @@ def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed
     back = np.flatnonzero(records.time[calls] > records.time[answers])
     if len(back):
         row = int(answers[back[0]])
-        reason = f"by its times, the operation ends before it begins in line {records.line(int(calls[back[0]]))}"
-        raise records.place(row).error(reason, "the times are not from one clock: remove or correct them")
+        reason = f"this completion has an earlier time than its invocation in line {records.line(int(calls[back[0]]))}"
+        raise records.place(row).error(reason, "all times must come from the same clock: correct them or remove them")
     if len(bad):
         second = int(bad[0])
         first = int(by_end[: earlier[second]][np.argmax(records.time[calls][by_end[: earlier[second]]])])
         reason = (
-            f"by the indexes, this operation began after the end of the one in line {records.line(int(calls[first]))}; "
-            "by the times, it ended before the other began"
+            f"the indexes say that this operation began after the one in line {records.line(int(calls[first]))} ended, "
+            "but the times say that it ended before that one began"
         )
         raise records.place(int(calls[second])).error(reason, "remove the indexes or the times, whichever are wrong")

@@ -94,7 +94,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         HistoryError: there is no event, or the file contradicts itself.
     """
     if not len(records):
-        raise HistoryError(f"{records.path}: no operation was found when reading it as {name}", HINT)
+        raise HistoryError(f"{records.path}: no operation was found when reading the file as {name}", HINT)
     remarks: list[str] = []
     order, place = ordered(records, remarks)
     refuse_other_times(records, order)
@@ -163,10 +163,14 @@ def _refuse_pair(records: Records, rows: Rows, wrong: Rows, is_call: NDArray[np.
     row = int(wrong.min())
     process, f = int(records.process[row]), records.fs[records.f[row]]
     if records.type[row] != INVOKE:
-        reason = f"{f} of process {process} is {_TYPES[records.type[row]]}, but was never invoked"
+        reason = (
+            f"process {process} completes {f} with {_TYPES[records.type[row]]}, but there is no matching invocation"
+        )
         raise records.place(row).error(reason, "is the beginning of the file missing?")
     open_row = int(rows[np.flatnonzero(rows == row)[0] - 1])
-    reason = f"process {process} invokes {f} while its operation of line {records.line(open_row)} is open"
+    reason = (
+        f"process {process} invokes {f} before its previous operation, in line {records.line(open_row)}, has completed"
+    )
     raise records.place(row).error(reason, "was the file edited, or joined from two runs?")
 
 
@@ -257,7 +261,7 @@ def _hold_cas(records: Records, invoked: Rows) -> None:
     if len(wrong):
         row = int(wrong.min())
         value = records.values.items[records.value[row]]
-        raise records.place(row).error(f"the value of a cas is {value!r} and not [old new]")
+        raise records.place(row).error(f"the value of a cas is {value!r}, but must have the form [old new]")
 
 
 def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> History:

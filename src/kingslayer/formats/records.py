@@ -154,7 +154,7 @@ class Records:
 
 def named_client(process: str) -> tuple[str, str]:
     """Return reason and hint for a named process that may be a client. Skipping it could hide an anomaly."""
-    reason = f'the process is "{process}"; clients have integers, and only the nemesis and nodes have names'
+    reason = f'the process is "{process}", but clients must have integers; only the nemesis and nodes may have names'
     return reason, "number the clients: 0, 1, 2 and so on"
 
 
@@ -218,8 +218,8 @@ class Collector:
         """
         place = Place(self._path, line)
         if kind not in TYPES:
-            hint = f"say what it means, such as {command_line(['--rename', f'{cut(kind)}=ok'])}"
-            raise place.error(f"the type {kind} is not invoke, ok, fail or info", hint)
+            hint = f"say which of these it means, for example with {command_line(['--rename', f'{cut(kind)}=ok'])}"
+            raise place.error(f"the event type {kind} is not invoke, ok, fail or info", hint)
         if isinstance(process, str):
             if not is_no_client(process, f):
                 raise place.error(*named_client(process))

@@ -91,10 +91,15 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             continue
         if len(cells) < width or "".join(cells[width:]).strip():
             reason = f"this row has {len(cells)} cells, but the header has {width}"
-            hint = f"a cell that contains {header.delimiter!r} needs quotation marks; or is the file cut off?"
+            hint = (
+                f"put quotation marks around any cell that contains {header.delimiter!r}, "
+                "and check that the file is not truncated"
+            )
             raise Place(file.path, line).error(reason, hint)
         if lost := next((cell for cell in cells if cell in _SPREADSHEET_ERRORS), None):
-            raise Place(file.path, line).error(f"a cell is the error {lost} of a spreadsheet", "restore its value")
+            raise Place(file.path, line).error(
+                f"a cell contains the spreadsheet error {lost} instead of a value", "restore the cell's original value"
+            )
         maps.add(line, {name: column[cell] for name, column, cell in zip(names, columns, cells, strict=False)})
     for column in columns:
         if cell := column.rounded():
@@ -102,12 +107,17 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             raise HistoryError(reason, "check the original file, or import the column into the spreadsheet as text")
         if cell := column.doubtful():
             reason = (
-                f"{file.path}: the {column.member} {cell} is ambiguous: it has a decimal mark or a thousands separator"
+                f"{file.path}: the {column.member} {cell} is ambiguous: "
+                "its separator could be a decimal mark or a thousands separator"
             )
             raise HistoryError(reason, "save the table without thousands separators, or with more decimals")
     if both := _two_spellings([column for column in columns if column.member in _VALUES]):
         reason = f"{file.path}: the values {' and '.join(map(cut, both))} are equal as numbers, but differ as strings"
-        raise HistoryError(reason, 'write equal numbers in the same way, or write a string as JSON: """2.10"""')
+        raise HistoryError(
+            reason,
+            "if they are the same number, spell them the same way; if they are strings, "
+            'quote them like this: """2.10"""',
+        )
     return maps.records(), Reading()
 
 

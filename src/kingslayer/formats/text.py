@@ -71,7 +71,7 @@ class Text:
             if last < 0:
                 line = self.data.count(b"\n", 0, at) + 1
                 message = f"{self.path}:{line}: an event is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}"
-                raise HistoryError(message, "record a digest in place of a large value")
+                raise HistoryError(message, "record a hash of each large value instead of the value itself")
             at = last + 1
 
 

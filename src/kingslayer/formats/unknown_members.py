@@ -225,7 +225,7 @@ def ignored(records: Records) -> list[str]:
 
 
 def _instead(records: Records, row: int, reason: str, names: Sequence[str], member: str) -> HistoryError:
-    reason += f', but there is the unknown field "{cut(_likeliest(names, member))}"'
+    reason += f', but there is an unknown field "{cut(_likeliest(names, member))}"'
     return records.place(row).error(reason, rename_hint(names, member))
 
 

@@ -197,20 +197,22 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
             elif overlapping:
                 next_rows.setdefault(process, []).append((len(asked), op.f))
             else:
-                raise mispaired(source, at, op, "is invoked while another operation of this process is open")
+                raise mispaired(
+                    source, at, op, "is invoked before the previous operation of this process has completed"
+                )
             invoke.append(at)
             asked.append((process, fs[op.f], key_of(op.key)))
             continue
         row, f = open_rows.pop(process, (NEVER, ""))
         if row == NEVER or f != op.f:
-            raise mispaired(source, at, op, f"is {op.type} without an invocation")
+            raise mispaired(source, at, op, f"completes with {op.type}, but has no matching invocation")
         done.append((row, at, _OUTCOME[op.type]))
         if next_rows.get(process):
             open_rows[process] = next_rows[process].pop(0)
     try:
         begun, ended = _table(asked), _table(done)
     except OverflowError as error:
-        reason = f"{source}: the number of a process needs more than 64 bits"
+        reason = f"{source}: a process number does not fit into 64 bits"
         raise HistoryError(reason, "number the clients: 0, 1, 2 and so on") from error
     rows = np.array(invoke, np.int64)
     complete = _spread(len(rows), ended[0], ended[1], NEVER, np.int64)

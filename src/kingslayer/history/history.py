@@ -210,7 +210,7 @@ class History:
         with without_collections():
             events, columns = found or (_in_order(decoded(data[:end], path), path), None)
         if is_cut:  # told only now, because this may be another tool's format, which is read in another way
-            message = f"{path}: the last line is half-written and was left out (the run was killed?)"
+            message = f"{path}: the last line is half-written and was left out; the run may have been killed"
             warnings.warn(HistoryWarning(message), stacklevel=2)
         if not events:
             raise HistoryError(
@@ -348,7 +348,7 @@ class History:
         shown = why or json.dumps(event.value, ensure_ascii=False)[:200]
         message = f"{self.source}: event {event.index}: {event.f} {event.type} has a malformed value: {shown}"
         return HistoryError(
-            message, "did you choose the right model? docs/reference-models.md shows the values of each"
+            message, "did you choose the right model? docs/reference-models.md shows the values that each model expects"
         )
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:
@@ -366,10 +366,15 @@ def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:
     for line, (before, after) in enumerate(pairwise(events), 2):
         if after.index <= before.index or after.time < before.time:
             what = "index" if after.index <= before.index else "time"
-            message = f"{path}:{line}: the {what} is {getattr(after, what)}, after {getattr(before, what)}"
+            message = (
+                f"{path}:{line}: the events are out of order: this event has the {what} {getattr(after, what)}, "
+                f"but the previous one has {getattr(before, what)}"
+            )
             raise NotInOrder(message, "was the file edited, or joined from several files?")
     if any(max(abs(op.index), abs(op.time)) >= 2**63 for op in (*events[:1], *events[-1:])):
-        raise HistoryError(f"{path}: an index or a time does not fit into 64 bits", "count them from 0")
+        raise HistoryError(
+            f"{path}: an index or a time does not fit into 64 bits", "make the indexes and the times start at 0"
+        )
     return events
 
 
@@ -383,8 +388,11 @@ def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:
         known = windows.get(op.key) if type(op.key) is int else None
         new = known is None and op.f == INJECT
         if type(op.key) is not int or not isinstance(value, dict) or (new and type(value.get("kind")) is not str):
-            message = f"{source}: event {op.index}: {op.f} of the nemesis does not name its fault"
-            raise HistoryError(message, "its key must be the number of the fault, and its value must have the `kind`")
+            message = f"{source}: event {op.index}: the nemesis operation {op.f} does not say which fault it belongs to"
+            raise HistoryError(
+                message,
+                "the event's key must be the fault's number, and its value must be an object with the field `kind`",
+            )
         if op.f == INJECT and op.type == "fail":
             windows.pop(op.key, None)  # it was not injected
         elif op.f == INJECT:

@@ -149,7 +149,7 @@ class _Answer(msgspec.Struct):
 
     def __post_init__(self) -> None:
         if (self.id is None) != (self.term is None):
-            raise ValueError("an id and a term must be given together")
+            raise ValueError("give both the leader's id and its term, or neither")
 
 
 def of_clients(history: History) -> list[Sighting]:

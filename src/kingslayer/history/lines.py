@@ -298,6 +298,6 @@ def _raise_malformed(data: bytes, start: int, path: Path) -> None:
             if line.strip(b" \t\r"):  # the blanks of JSON; a form feed is none
                 _DECODER.decode(line)
         except _MALFORMED as error:
-            message = f"{path}:{number}: not an event of a history: {error}"
-            raise HistoryError(message, "docs/reference.md shows the format; the lines before it are intact") from error
-    raise AssertionError("a chunk failed to decode, but none of its lines does")
+            message = f"{path}:{number}: this line is not a valid history event: {error}"
+            raise HistoryError(message, "docs/reference.md shows the format; all earlier lines are intact") from error
+    raise AssertionError("a chunk of the history failed to decode, although each of its lines decodes on its own")

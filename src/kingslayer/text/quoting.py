@@ -70,7 +70,7 @@ def python_literal(value: Any) -> str:
         return f'float("{value}")'
     if value is None or isinstance(value, int | float):
         return repr(value)
-    raise TypeError(f"{type(value).__name__} has no literal")
+    raise TypeError(f"a value of type {type(value).__name__} cannot be written as a Python literal")
 
 
 def python_docstring(text: str) -> str:

@@ -79,7 +79,7 @@ def read_utf8(path: Path, bytes_max: int, error: type[HarnessError], hint: str =
     except _Refused as cause:
         raise error(f"{name_of(path)}: {cause.args[0]}", *cause.args[1:]) from None
     except MemoryError:
-        raise error(f"{name_of(path)}: too large for the memory that this process may use", hint) from None
+        raise error(f"{name_of(path)}: the file is too large for the memory that this process may use", hint) from None
 
 
 def decoded(data: bytes, name: str, error: type[HarnessError]) -> str:
@@ -108,7 +108,9 @@ def _opened(path: Path) -> Iterator[BinaryIO]:
         with open_at_once(path) as file:
             yield file
     elif sys.stdin is None or sys.stdin.isatty():
-        raise _Refused("no pipe or file is connected to it", "give the name of a file")
+        raise _Refused(
+            "nothing is piped or redirected into this command", "give the name of a file, or pipe the data in"
+        )
     else:
         yield sys.stdin.buffer
 
@@ -127,11 +129,14 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
         chunks.append(chunk)
         total += len(chunk)
         if not total % _CHUNK_BYTES and chunk.count(0) == len(chunk):  # such as /dev/zero, or a compressed hole
-            raise _Refused(f"not text: it has {size_in_words(len(chunk))} of zero bytes", "is this the right file?")
+            raise _Refused(
+                f"this is not a text file: it contains {size_in_words(len(chunk))} of zero bytes",
+                "is this the right file?",
+            )
         unbroken = 0 if size or any(mark in chunk for mark in _BREAKS) else unbroken + len(chunk)
         if unbroken > EVENT_BYTES_MAX:  # a stream that may never end
             raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
-    raise _Refused(f"larger than the limit of {size_in_words(bytes_max)}", _LIMITS)
+    raise _Refused(f"the file is larger than the limit of {size_in_words(bytes_max)}", _LIMITS)
 
 
 def _decompressed(data: bytes, bytes_max: int) -> bytes:
@@ -147,9 +152,9 @@ def _decompressed(data: bytes, bytes_max: int) -> bytes:
     for begin, what in _NOT_TEXT.items():
         if data.startswith(begin):
             kind, _, hint = what.partition(": ")
-            raise _Refused(f"not text, but {kind}", hint)
+            raise _Refused(f"this is not a text file; it is {kind}", hint)
     if data[257:263] in (b"ustar\0", b"ustar "):
-        raise _Refused("not text, but a tar archive", "unpack it first")
+        raise _Refused("this is not a text file; it is a tar archive", "unpack it first")
     return data
 
 
@@ -158,8 +163,11 @@ def _as_utf8(data: bytes) -> bytes:
         try:
             data = data.decode(encoding).encode()
         except UnicodeDecodeError as error:
-            reason = f"it begins as {encoding.upper()}, but byte {error.start:,} is not: {error.reason}"
-            raise _Refused(reason, "was it cut off, or joined from files in different encodings?") from None
+            reason = (
+                f"the file starts as {encoding.upper()} text, "
+                f"but cannot be decoded at byte {error.start:,}: {error.reason}"
+            )
+            raise _Refused(reason, "was the file truncated, or joined from files in different encodings?") from None
     if b"\xef" in data:  # files that were joined have a mark each
         data = data.removeprefix(codecs.BOM_UTF8).replace(b"\n" + codecs.BOM_UTF8, b"\n")
     return data if b"\n" in data else data.replace(b"\r", b"\n")
