@@ -10,7 +10,9 @@ from pathlib import Path
 from kingslayer.api.errors import ClusterError
 from kingslayer.platforms import files
 
-HINT = "it must be a folder of your own: remove it, or set XDG_CACHE_HOME to another folder; with sudo, use `sudo -H`"
+HINT = (
+    "the cache folder must belong to you: remove it, or set XDG_CACHE_HOME to another folder; with sudo, use `sudo -H`"
+)
 
 
 def cache_folder() -> Path:

@@ -33,7 +33,10 @@ def require_lease(lease_s: float) -> None:
         UsageError: it is none.
     """
     if not 0 < lease_s <= LEASE_MAX_S:  # this also refuses nan
-        raise UsageError(f"a lease of {lease_s:g} s is not valid", f"choose a time up to {LEASE_MAX_S:,.0f} s, a day")
+        raise UsageError(
+            f"a lease of {lease_s:g} s is not valid",
+            f"choose a time above 0 s and up to {LEASE_MAX_S:,.0f} s (one day)",
+        )
 
 
 def require_time(what: str, time_s: float | None) -> None:
@@ -43,7 +46,9 @@ def require_time(what: str, time_s: float | None) -> None:
         UsageError: it is negative, or no finite number.
     """
     if time_s is not None and not 0 <= time_s < TIME_MAX_S:
-        raise UsageError(f"{what} of {time_s:g} s is not valid", f"choose at least 0 s and below {TIME_MAX_S:g} s")
+        raise UsageError(
+            f"{what} of {time_s:g} s is not valid", f"choose a time of at least 0 s and less than {TIME_MAX_S:g} s"
+        )
 
 
 def require_names(*names: str) -> None:
@@ -53,11 +58,14 @@ def require_names(*names: str) -> None:
         UsageError: one is empty, too long, or has signs that cannot be printed; or they are too many.
     """
     if len(names) > NAMES_MAX:
-        raise UsageError(f"{len(names)} names are too many", f"a list has at most {NAMES_MAX}")
+        raise UsageError(
+            f"a list of agents, elections or capabilities has {len(names)} names, which is too many",
+            f"give at most {NAMES_MAX} names",
+        )
     for name in names:
         if not name.strip() or not name.isprintable() or len(name) > NAME_CHARS_MAX:
             raise UsageError(
-                f"{name!r} is not a valid name", f"a name has 1 to {NAME_CHARS_MAX} characters, in one line"
+                f"{name!r} is not a valid name", f"use 1 to {NAME_CHARS_MAX} printable characters on a single line"
             )
 
 
@@ -84,11 +92,17 @@ def as_json(what: str, value: Any, bytes_max: int) -> Any:
     except (TypeError, ValueError, RecursionError) as error:
         raise UsageError(f"{what} is not valid JSON: {error}", "use strings, numbers, lists and dicts") from None
     if len(text) > bytes_max:
-        raise UsageError(f"{what} is limited to {bytes_max:,} bytes", "keep it short, and refer to a file for the rest")
+        raise UsageError(
+            f"{what} is limited to {bytes_max:,} bytes",
+            "put the long content into a file, and give the file's path instead",
+        )
     plain = msgspec.json.decode(text)
     level = [plain]
     for _ in range(LEVELS_MAX + 1):
         parts = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
         if not (level := [each for part in parts for each in part]):
             return plain
-    raise UsageError(f"{what} has more than {LEVELS_MAX} levels", "put it into a file, and refer to that file")
+    raise UsageError(
+        f"{what} is nested more than {LEVELS_MAX} levels deep",
+        "put the data into a file, and give the file's path instead",
+    )

@@ -172,7 +172,10 @@ class Team:
             _names(preferred), _names(excluded), affinity, _names(after),
         )  # fmt: skip
         if id == NUMBERED:
-            raise UsageError(f"ids such as {id} are reserved for generated ids", "choose another id, or none")
+            raise UsageError(
+                f"task ids such as {id} are reserved for the ids that kingslayer generates",
+                "choose another id, or leave it out to get a generated one",
+            )
         return await self._board.add(card, payload)
 
     async def tasks(self) -> list[TaskInfo]:

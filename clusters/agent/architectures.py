@@ -124,5 +124,7 @@ def own() -> Architecture:
     """
     found = {"x86_64": X86_64, "aarch64": AARCH64}.get(platform.machine())
     if found is None or struct.calcsize("P") != 8:
-        raise Refused(f"this fault needs 64-bit programs on x86_64 or aarch64, and this node is {platform.machine()}")
+        raise Refused(
+            f"this fault needs 64-bit programs on x86_64 or aarch64, but this node's CPU is {platform.machine()}"
+        )
     return found

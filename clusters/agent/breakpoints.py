@@ -94,7 +94,10 @@ class Breakpoints:
         deadline = time.monotonic() + TIMEOUT_S
         while ours := list(filter(self._is_ours, self._threads())):
             if time.monotonic() > deadline:
-                raise Refused(f"a thread did not stop within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen")
+                raise Refused(
+                    f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: "
+                    "it hangs in the kernel, or is frozen"
+                )
             for tid in ours:
                 with contextlib.suppress(ProcessLookupError):
                     ptrace(INTERRUPT, tid)

@@ -32,7 +32,9 @@ class Clock(Part):
         if not steps or not clocks or not set(clocks) <= set(CLOCKS):
             raise Refused(f"a clock skew needs at least one step, and its clocks must be among {', '.join(CLOCKS)}")
         if any(seconds < STEP_S_MIN or not -0.99 <= rate <= 100 for seconds, _, rate in steps):
-            raise Refused(f"each step of a skew must last at least {STEP_S_MIN:g} s, with a drift from -0.99 to 100")
+            raise Refused(
+                f"each step of a clock skew must last at least {STEP_S_MIN:g} s, with a drift from -0.99 to 100"
+            )
         self.image = self.image or Image.own()
         self.steps = [(seconds, int(offset), rate) for seconds, offset, rate in steps]
         self.clocks, self.trouble = tuple(clocks), ""
@@ -42,7 +44,7 @@ class Clock(Part):
     def do_restore(self) -> None:
         # A container keeps one offset. So an error hits only a new program, such as one that `docker pause` has frozen.
         if (trouble := self.restore()) and not self.machine.foreign:
-            raise Refused(f"the skew was not in effect all the time: {trouble}")
+            raise Refused(f"the clock skew was not in effect for the whole fault: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:
         image = self.image = self.image or Image.own()

@@ -24,7 +24,10 @@ class Cpu(Part):
 
     def do_throttle(self, period_s: float, share: float) -> None:
         if share and (period_s < PERIOD_S_MIN or not 0 < share <= SHARE_MAX):
-            raise Refused(f"the period must be at least {PERIOD_S_MIN:g} s, and the share at most {SHARE_MAX:g}")
+            raise Refused(
+                f"CPU throttling needs a period of at least {PERIOD_S_MIN:g} s, "
+                f"and can stop the server for a share of at most {SHARE_MAX:g} of each period"
+            )
         if self.stopped:
             self._send(signal.SIGCONT)
         self.period_s, self.share, self.stopped = period_s if share else 0.0, share, False

@@ -131,7 +131,7 @@ class Disk(Part):
     def require_healthy(self) -> None:
         """Raise Refused if a fault is active."""
         if self.fault:
-            raise Refused(f"another fault is active on its disk: {self.fault}")
+            raise Refused(f"another fault is active on the node's disk: {self.fault}")
 
     @as_server()
     def lay_canary(self) -> None:

@@ -99,4 +99,4 @@ def address(text: str) -> str:
     try:
         return socket.inet_ntop(socket.AF_INET, socket.inet_pton(socket.AF_INET, text))
     except (OSError, TypeError, ValueError):
-        raise Refused(f"not an IPv4 address: {text!r}") from None
+        raise Refused(f"cannot make a firewall rule for {text!r}, which is not an IPv4 address") from None

@@ -39,7 +39,7 @@ class FlushDelay(Part):
 
     def do_set(self, delay_ms: float) -> None:
         if not 0 <= delay_ms <= DELAY_MS_MAX:
-            raise Refused(f"a flush is delayed by at most {DELAY_MS_MAX} ms")
+            raise Refused(f"the delay of an fsync must be from 0 to {DELAY_MS_MAX} ms")
         self.delay_s = delay_ms / 1000
         if delay_ms:
             self.delayed = 0

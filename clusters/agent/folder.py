@@ -34,7 +34,7 @@ class Folder:
         """See kingslayer.api.parts.Files."""
         paths = self.matching(patterns)
         if not paths:
-            raise Refused(f"there is no file {' or '.join(patterns)}")
+            raise Refused(f"there is no file to damage: nothing matches {' or '.join(patterns)}")
         path = max(paths, key=os.path.getmtime)
         before = content(path)
         if how == "old":
@@ -45,7 +45,7 @@ class Folder:
             at = replace_chunk(path, before, self.wrong_content(how, path, before), share)
         after = content(path) if os.path.exists(path) else b""
         if after == before:
-            raise Refused(f"the content of {os.path.basename(path)} did not change")
+            raise Refused(f"the attempt to damage {os.path.basename(path)} did not change its content")
         return {
             "file": os.path.relpath(path, self.path()),
             "at": at,
@@ -111,7 +111,7 @@ def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:
     starts = range(0, len(before.rstrip(b"\0")), CHUNK_BYTES)
     changing = [at for at in starts if before[at : at + CHUNK_BYTES] != wrong[at : at + CHUNK_BYTES]]
     if not changing:
-        raise Refused(f"no chunk of {os.path.basename(path)} would change")
+        raise Refused(f"cannot damage {os.path.basename(path)} in this way: no chunk of the file would change")
     at = changing[min(int(len(changing) * share), len(changing) - 1)]
     write(path, before[:at] + wrong[at : at + CHUNK_BYTES] + before[at + CHUNK_BYTES :])
     return at

@@ -79,7 +79,7 @@ def read_table(memory: Memory, address: int, data: bytes, table: int) -> dict[in
         row, names, rows, records = "I", table + words[3], table + words[7], table + words[7]
         text = words[2] or start_of_text(memory, address + table, address + names)
     else:
-        raise ValueError("no known format")
+        raise ValueError("the Go binary's function table has an unknown format")
     size, functions = struct.calcsize(row), {}
     for entry, record in struct.iter_unpack(f"<2{row}", data[rows : rows + 2 * size * words[0]]):
         name = names + struct.unpack_from("<i", data, min(records + record + size, len(data)))[0]

@@ -62,7 +62,9 @@ def spawn_in(machine: Machine, root: dict[str, Any], argv: list[str], **options:
         try:
             process = machine.spawn(argv, machine.folder, first=first, **options)
         except subprocess.SubprocessError:
-            raise Refused(f"the image cannot be entered: {ours.recv(1000).decode(errors='replace')}") from None
+            raise Refused(
+                f"cannot start the server inside its image's file system: {ours.recv(1000).decode(errors='replace')}"
+            ) from None
         _, (machine.image,), _, _ = socket.recv_fds(ours, 2, 1)
     return process
 

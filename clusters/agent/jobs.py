@@ -87,11 +87,14 @@ class Jobs:
         job.pipe.close()
         output = job.output.decode(errors="replace")
         if code == -signal.SIGKILL and time.monotonic() >= job.deadline:
-            return {"id": job.request, "error": f"not done in time, killed; its output ends with {output[-200:]!r}"}
+            return {
+                "id": job.request,
+                "error": f"the command did not finish in time and was killed; its output ends with {output[-200:]!r}",
+            }
         try:
             return {"id": job.request, "ok": job.result(code, output)}
         except ValueError:
-            return {"id": job.request, "error": f"the command failed with {code}: {output[-200:]}"}
+            return {"id": job.request, "error": f"the command failed with exit code {code}: {output[-200:]}"}
 
     def tick(self) -> float | None:
         """Kill the children whose time is up; return the seconds until the next one's is, or None."""

@@ -132,7 +132,7 @@ class Machine:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             if time.monotonic() > deadline:
-                raise Refused(f"processes {sorted(found)} survive SIGKILL")
+                raise Refused(f"the processes {sorted(found)} are still running after SIGKILL")
             time.sleep(0.001)
             self.reap()
 

@@ -127,10 +127,10 @@ class Agent:
         """Return the method for a command, such as "start" or "clock.skew"."""
         part, _, command = name.rpartition(".")
         if part and part not in self.parts:
-            raise Refused(f"this node was made without the part {part!r}")
+            raise Refused(f"this node was set up without support for {part!r} faults")
         method: Callable[..., object] | None = getattr(self.parts[part] if part else self, f"do_{command}", None)
         if method is None:
-            raise Refused(f"unknown command {name!r}")
+            raise Refused(f"the node's agent received the unknown command {name!r}")
         return method
 
     def reply(self, message: dict[str, Any]) -> None:

@@ -27,7 +27,10 @@ class Memory(Part):
     def do_limit(self) -> None:
         with contextlib.suppress(OSError), open(IGNORE_LIMIT) as file:
             if file.read().strip() == "Y":
-                raise Refused(f"this kernel does not enforce RLIMIT_DATA: {IGNORE_LIMIT} is on")
+                raise Refused(
+                    "cannot limit the server's memory: "
+                    f"this kernel does not enforce RLIMIT_DATA, because {IGNORE_LIMIT} is on"
+                )
         for pid in self.machine.family():
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 soft, hard = data_limits(pid)
@@ -72,4 +75,4 @@ def used_bytes(pid: int) -> int:
         for line in file:
             if line.startswith("VmData:"):
                 return int(line.split()[1]) * 1024
-    raise ProcessLookupError(pid, "it has ended")
+    raise ProcessLookupError(pid, "the process has ended")

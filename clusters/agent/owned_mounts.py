@@ -23,7 +23,7 @@ def show_as_owned(folder: str, user: int) -> None:
         OSError: the kernel or the file system cannot do it.
     """
     if linux_version() < LINUX_MIN:
-        raise OSError(errno.ENOSYS, "the kernel is too old")
+        raise OSError(errno.ENOSYS, "the kernel is too old for ID-mapped mounts")
     attributes = struct.pack("4Q", IDMAP, 0, 0, user_namespace(os.stat(folder), user))
     tree = LIBC.syscall(OPEN_TREE, CURRENT_FOLDER, os.fsencode(folder), CLONE | os.O_CLOEXEC)  # if -1, the next fails
     call("syscall", MOUNT_SETATTR, tree, b"", EMPTY_PATH, attributes, len(attributes))

@@ -50,7 +50,7 @@ class ShapedLink:
 
     def __init__(self, queue: int, effects: Mapping[str, float], *, loses: bool = False) -> None:
         if not set(effects) <= set(EFFECTS):
-            raise Refused(f"the effects on a link are {', '.join(EFFECTS)}")
+            raise Refused(f"unknown packet fault: the effects that a link supports are {', '.join(EFFECTS)}")
         self.queue, self.loses = queue, loses
         self.effects = {name: float(effects.get(name, 0)) for name in EFFECTS}
         self.delay_ns, self.jitter_ns = (int(self.effects[name] * 1e6) for name in ("delay_ms", "jitter_ms"))
@@ -190,7 +190,9 @@ class PacketQueues:
         except OSError as error:
             self.close()
             reason = os.strerror(error.errno or 0)
-            raise Refused(f"this kernel does not pass packets to programs (NFQUEUE, raw sockets): {reason}") from None
+            raise Refused(
+                f"this kernel does not provide NFQUEUE or raw sockets, which packet faults need: {reason}"
+            ) from None
 
     def _ask(self, queue: int, attributes: bytes) -> None:
         """Configure a queue and wait for the kernel's answer."""
@@ -201,7 +203,7 @@ class PacketQueues:
                 if code:
                     raise OSError(code, os.strerror(code))
                 return
-        raise Refused("the kernel does not answer about its packet queues")
+        raise Refused("the kernel did not answer a request to configure a packet queue (NFQUEUE)")
 
     def _messages(self, data: bytes) -> list[int]:
         """Handle every packet in `data`; return the error codes of the answers in it."""

@@ -37,7 +37,7 @@ class Packets(Part):
 
     def do_shape_clients(self, clients: str, links: dict[str, dict[str, float]]) -> None:
         if not set(links) <= {FROM, TO}:
-            raise Refused(f"the directions of a client's link are {FROM} and {TO}")
+            raise Refused(f"the direction of a packet fault between clients and a node must be {FROM!r} or {TO!r}")
         self.clients_address = address(clients)
         places = {FROM: (FROM_CLIENTS, coming_from(clients)), TO: (TO_CLIENTS, going_to(clients))}
         self._apply(self.clients, links, places)

@@ -74,8 +74,8 @@ def seize(pid: int, tid: int, options: int) -> bool:
         if error.errno == errno.ESRCH or _ended(pid, tid):
             return False
         raise Refused(
-            f"process {pid} cannot be traced: {error.strerror}; that needs CAP_SYS_PTRACE or root, "
-            "and no other program may trace it"
+            f"process {pid} cannot be traced: {error.strerror}; ptrace needs CAP_SYS_PTRACE or root, "
+            "and no other program may be tracing the process"
         ) from None
     return True
 
@@ -278,7 +278,9 @@ class Stopped:
                 return
             if status >> 16 != EVENT_STOP:  # a paused process reports this stop once more
                 self.signals.add((tid, os.WSTOPSIG(status)))
-        raise Refused(f"thread {tid} cannot go on: it stops with status {status:#x}")
+        raise Refused(
+            f"thread {tid} cannot be resumed under ptrace: it keeps stopping, last with wait status {status:#x}"
+        )
 
     def places(self, tid: int, start: int, end: int) -> list[int]:
         """Return the addresses from `start` to before `end` at which a thread is, or to which it may return.
@@ -349,7 +351,7 @@ def in_child(function: Callable[[], Any]) -> Any:
         said = pipe.read()
     os.waitpid(child, 0)
     if not said:
-        raise Refused("the child process that does this was killed, or hung")
+        raise Refused("the helper process that attaches to the server with ptrace was killed, or hung")
     answer = json.loads(said)
     if "ok" in answer:
         return answer["ok"]
@@ -363,7 +365,9 @@ def limit() -> Iterator[None]:
     """Raise Refused in the `with` block after TIMEOUT_S."""
 
     def late(*_: object) -> None:
-        raise Refused(f"a thread did not stop within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen")
+        raise Refused(
+            f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen"
+        )
 
     signal.signal(signal.SIGALRM, late)
     signal.setitimer(signal.ITIMER_REAL, TIMEOUT_S)

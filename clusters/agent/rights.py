@@ -75,7 +75,7 @@ def become_server() -> None:
         os.setuid(server_user())
     header, none = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0), (ctypes.c_uint32 * 6)()
     if LIBC.capset(header, none) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
-        raise OSError(ctypes.get_errno(), "the server would keep its capabilities")
+        raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 
 
 @contextlib.contextmanager

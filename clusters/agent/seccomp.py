@@ -64,9 +64,11 @@ LOOK_S = 0.1
 PR_GET_SECCOMP = 21
 PARTS = ("file_points", "flush_delay")
 """The parts of a node that need this file."""
-NO_NOTIFICATION = "this kernel cannot hold system calls, which takes seccomp's user notification (Linux 5.5)"
+NO_NOTIFICATION = (
+    "this kernel cannot intercept system calls: that needs seccomp's user notification (Linux 5.5 or later)"
+)
 LISTENER_TAKEN = (
-    "system calls cannot be held, because another program has the one seccomp listener that Linux allows; "
+    "system calls cannot be intercepted, because another program has the one seccomp listener that Linux allows; "
     "on WSL 2, set networkingMode=nat in .wslconfig"
 )
 

@@ -156,7 +156,7 @@ def mapping(pid: int | str) -> tuple[int, int]:
             if line.endswith("[vdso]\n"):
                 start, _, end = line.partition(" ")[0].partition("-")
                 return int(start, 16), int(end, 16)
-    raise ProcessLookupError(3, "it has ended, or has no vDSO")
+    raise ProcessLookupError(3, "the process has ended, or has no vDSO")
 
 
 def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
@@ -204,7 +204,7 @@ class Target:
         memory = os.open(f"/proc/{self.pid}/mem", os.O_RDWR)
         try:
             if not self.image.holds_patch(peek(memory, self.size, self.start)):
-                raise ProcessLookupError(3, "it runs another program now")  # whose vDSO has another address
+                raise ProcessLookupError(3, "the process has called exec")  # so its vDSO has another address
             count = self.start + self.image.count
             (number,) = struct.unpack("<I", peek(memory, 4, count))
             number = number + 1 & 0xFFFFFFFF
@@ -226,7 +226,9 @@ class Target:
         left = self.read()[self.image.payload : self.image.count]
         is_harmless = any(left == each[self.image.payload : self.image.count] for each in (image, self.image.original))
         if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
-            raise Refused(f"a thread of process {self.pid} never leaves its clock functions")
+            raise Refused(
+                f"cannot patch the vDSO to skew clocks: a thread of process {self.pid} never leaves its clock functions"
+            )
 
     def restore(self) -> None:
         """Restore the kernel's bytes. Must be called in `ptrace.in_child`.

@@ -152,7 +152,9 @@ def attach(image: str) -> tuple[str, int]:
                     raise
             else:
                 return path, device
-        raise Refused(f"no loop device is available: other programs were quicker in each of {TRIES} attempts")
+        raise Refused(
+            f"no loop device is available: another program took the free device first in each of {TRIES} attempts"
+        )
     finally:
         os.close(descriptor)
 

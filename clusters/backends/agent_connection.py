@@ -51,7 +51,7 @@ HINTS = {
     errno.ENOSPC: "free space where the node's folder is (Docker: the engine's data root; netns: the user's cache)",
     errno.EDQUOT: "the disk quota is used up: free space where the node's folder is",
     errno.EACCES: "servers run as a user of their own: other users must be able to read the files that they need",
-    errno.ENOENT: "check that the file exists: nodes can read only the paths of this host that up() was given",
+    errno.ENOENT: "check that the file exists: nodes can read only the host paths passed to the backend's up()",
 }
 
 
@@ -106,7 +106,9 @@ class AgentConnection:
                 await connection._hello
         except TimeoutError:
             await connection.close()
-            raise ClusterError(f"{who}: the agent did not answer within {HELLO_TIMEOUT_S:g} s", OVERLOADED) from None
+            raise ClusterError(
+                f"{who}: kingslayer's agent on the node did not answer within {HELLO_TIMEOUT_S:g} s", OVERLOADED
+            ) from None
         except BaseException:
             await connection.close()
             raise
@@ -135,7 +137,8 @@ class AgentConnection:
                 reply = await answer
         except TimeoutError:
             raise ClusterError(
-                f"{self.who}: the agent did not answer {cmd!r} within {timeout_s:g} s", OVERLOADED
+                f"{self.who}: kingslayer's agent on the node did not answer the request {cmd!r} within {timeout_s:g} s",
+                OVERLOADED,
             ) from None
         finally:
             del self._waiting[number]
@@ -161,7 +164,7 @@ class AgentConnection:
 
     async def _read(self) -> None:
         """Give every reply to the call that waits for it. At the end of the stream, all calls fail."""
-        reason = "the agent ended"
+        reason = "kingslayer's agent on the node has ended"
         try:
             while line := await self.program.readline():
                 message = json.loads(line)
@@ -170,7 +173,7 @@ class AgentConnection:
                 elif (answer := self._waiting.get(message.get("id"))) is not None and not answer.done():
                     answer.set_result(message)
         except ValueError as error:
-            reason = f"the agent's output is not a reply: {error}"
+            reason = f"kingslayer's agent on the node sent output that is not a valid reply: {error}"
         words = self.program.last_words()
         said = f"{self.who}: {reason}: {words}" if words else f"{self.who}: {reason}"
         self._gone = AgentGone(said, LOST)
@@ -181,7 +184,7 @@ class AgentConnection:
             self._hello.exception()  # read, so that asyncio does not warn about it
 
 
-LOST = "find out what ended it, such as the kernel when the machine has no memory left, then run again"
+LOST = "find out what stopped the agent, for example the kernel's OOM killer, then run again"
 OVERLOADED = "the machine may be overloaded: use fewer nodes, or end other programs"
 open_programs: weakref.WeakSet[Program] = weakref.WeakSet()
 """The programs that heal when their input closes. Forks of this process release their pipes."""

@@ -46,7 +46,9 @@ def find_backend(name: str) -> BackendFactory:
     try:
         found: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
     except ModuleNotFoundError as error:
-        raise UsageError(f"the backend {name} needs {error.name}", f"pip install {error.name}") from error
+        raise UsageError(
+            f"the backend {name} needs the Python package {error.name}", f"pip install {error.name}"
+        ) from error
     except KeyError:
         raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
     return found
@@ -75,8 +77,8 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
         name = backend_name(asked)
         if name not in supported:
             find_backend(name)
-            hint = f"choose one of its `backends`: {', '.join(supported)}"
-            raise UsageError(f"{system.name} does not run on {name}", hint)
+            hint = f"choose one of the `backends` that the system supports: {', '.join(supported)}"
+            raise UsageError(f"{system.name} does not run on the backend {name}", hint)
         if name != SIMULATED and not IS_LINUX:
             if asked == names[-1] or SIMULATED not in map(backend_name, names):
                 require_linux(f"the backend {wanted}" if wanted else f"a real cluster of {system.name}")

@@ -61,7 +61,8 @@ class HarnessProbes:
                 probes.socket.close()
                 raise ClusterError(
                     f"UDP port {PORT} of {self._ip} cannot be used: {error.strerror}",
-                    "test packets between clients and nodes need it: end the program that uses it (ss -ulp)",
+                    "kingslayer needs this port to verify network faults between clients and nodes: "
+                    "stop the program that uses it (see `ss -ulp`)",
                 ) from error
             asyncio.get_running_loop().add_reader(probes.socket, probes.take)
             self._socket = probes

@@ -91,7 +91,10 @@ def judge_engine(info: str, host: str, kernel: str) -> Unavailable | None:
     elif host.startswith("ssh://") or _field(info, "KernelVersion") not in ("", kernel):
         kind = "runs on another machine, or in a virtual one"
     elif _field(info, "DockerRootDir").startswith("/var/snap/") or "name=selinux" in info:
-        return Unavailable("the Docker engine is confined, so its containers cannot read the cache", REMEDY)
+        return Unavailable(
+            "the Docker engine is confined by snap or SELinux, so its containers cannot read kingslayer's cache folder",
+            REMEDY,
+        )
     else:
         return None
     return unreachable(kind)

@@ -83,7 +83,7 @@ class MemoryNode:
 
     def __getattr__(self, name: str) -> Any:
         """Refuse a part of kingslayer.api.parts.Parts that nodes in memory do not have."""
-        raise AttributeError(f"nodes in memory have no {name!r}")
+        raise AttributeError(f"simulated nodes have no {name!r}")
 
     async def wipe(self) -> None:
         self._become("dead")
@@ -110,10 +110,13 @@ class MemoryNode:
     ) -> int:
         if root or beside:
             raise ClusterError(
-                f"{self.name}: a simulated node runs no image and only one program", "use another backend"
+                f"{self.name}: a simulated node cannot run a container image, or more than one program",
+                "use another backend",
             )
         if self._state != "dead":
-            raise ClusterError(f"{self.name}: its server is already {self._state}", "kill it before you start it")
+            raise ClusterError(
+                f"{self.name}: its server is already {self._state}", "kill the server before you start it again"
+            )
         self.starts += 1
         self._log = log
         self.note(f"start {self.starts}: {' '.join(argv)}")

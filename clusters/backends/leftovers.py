@@ -59,7 +59,8 @@ def clean() -> Cleaned:
             left, changed_s = now, time.monotonic()
     if stuck := [name for name, wait_s in left.items() if wait_s == UNUSED_S]:
         raise ClusterError(
-            f"these leftovers cannot be removed: {', '.join(stuck)}", "see the engine's log (journalctl -u docker)"
+            f"these leftovers of earlier runs cannot be removed: {', '.join(stuck)}",
+            "see the engine's log (journalctl -u docker)",
         )
     return Cleaned(sorted(before - left.keys()), sorted(left))
 

@@ -92,9 +92,9 @@ def unshare(flags: int, what: str) -> None:
         errno.ENOSPC: "sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000, or use Docker",
         errno.EPERM: "sudo sysctl kernel.unprivileged_userns_clone=1, or run as root; in a container, give it "
         "--cap-add SYS_ADMIN --cap-add NET_ADMIN and an unconfined seccomp and apparmor profile",
-        errno.EINVAL: "enter before the process starts its first thread",
+        errno.EINVAL: "create the namespace before the process starts its first thread",
     }.get(number, "run as root, or use Docker")
-    raise StepFailed(f"the kernel refuses {what}: {os.strerror(number)}", remedy)
+    raise StepFailed(f"the kernel refuses to create {what}: {os.strerror(number)}", remedy)
 
 
 def write_maps(uid: int, gid: int) -> None:
@@ -121,7 +121,11 @@ def keep_capabilities() -> None:
                 if (data[4] << 32 | data[1]) >> capability & 1:
                     LIBC.prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, capability, 0, 0)
             return
-    raise StepFailed(f"capabilities cannot be kept: {os.strerror(ctypes.get_errno())}", "run as root, or use Docker")
+    raise StepFailed(
+        "the Linux capabilities of the user namespace cannot be passed on to child processes: "
+        f"{os.strerror(ctypes.get_errno())}",
+        "run as root, or use Docker",
+    )
 
 
 def search_path() -> str:
@@ -142,7 +146,7 @@ def tool(argv: list[str], text: str = "") -> str:
     except FileNotFoundError:
         raise StepFailed(f"{argv[0]} is not installed", f"{INSTALL}{package}") from None
     except subprocess.TimeoutExpired:
-        raise StepFailed(f"{argv[0]} did not end within 10 s", "the machine may be overloaded") from None
+        raise StepFailed(f"{argv[0]} did not finish within 10 s", "the machine may be overloaded") from None
     if done.returncode:
         reason = f"`{' '.join(argv)}` failed: {done.stderr.strip()}"
         raise StepFailed(reason, f"the kernel may lack what {argv[0]} needs; run as root, or use Docker")

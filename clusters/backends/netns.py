@@ -28,7 +28,7 @@ from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
 from kingslayer.clusters.distributions import install_command
 from kingslayer.compat import forwarding
 
-NO_DISK = "a disk that fails is a loop device, which needs root on this machine and /dev/loop-control"
+NO_DISK = "disk faults use a loop device, which needs root on this machine and /dev/loop-control"
 
 
 class NetnsBackend(RemoteBackend):
@@ -53,7 +53,7 @@ class NetnsBackend(RemoteBackend):
         try:
             done = subprocess.run(argv, capture_output=True, text=True, timeout=10)  # noqa: S603
         except subprocess.TimeoutExpired:
-            return Unavailable("creating namespaces did not end within 10 s", "the machine may be overloaded")
+            return Unavailable("creating namespaces did not finish within 10 s", "the machine may be overloaded")
         if done.returncode == 0:
             return None
         reason, _, remedy = done.stdout.strip().rpartition("\n")
@@ -81,7 +81,8 @@ class NetnsBackend(RemoteBackend):
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if not NetnsBackend._entered:
             raise ClusterError(
-                "this process has not entered its network namespace", "call enter() before the event loop"
+                "the netns backend cannot start nodes: this process has not entered its network namespace",
+                "call the backend's enter() before you start the event loop",
             )
         check_cluster(names, paths)
         if "disk" in parts and "disk" in self.lacks:
@@ -132,7 +133,9 @@ def link(script: str, *prefix: str) -> None:
     try:
         namespaces.tool([*prefix, "ip", "-batch", "-"], script)
     except namespaces.StepFailed as error:
-        raise ClusterError(f"the nodes cannot be linked: {error.reason}", error.remedy) from None
+        raise ClusterError(
+            f"the virtual network between the nodes cannot be set up: {error.reason}", error.remedy
+        ) from None
 
 
 forwarding.restore(__name__)

@@ -41,7 +41,9 @@ class RemoteNode:
         if name in self._parts:
             return self._parts[name]
         known = name in PARTS
-        raise AttributeError(f"{self.name} was made without {name!r}" if known else f"a node has no {name!r}")
+        raise AttributeError(
+            f"the node {self.name} was set up without {name!r}" if known else f"a node has no {name!r}"
+        )
 
     async def setup(self, addresses: Sequence[str], parts: Collection[str]) -> Self:
         """Prepare the agent, once the node has its address, and return this node.
@@ -179,7 +181,7 @@ def check_cluster(names: Sequence[str], paths: Sequence[Path]) -> None:
         ClusterError: a path does not exist on this host, or is relative.
     """
     if not 1 <= len(names) <= NODES_MAX:
-        raise UsageError(f"a cluster cannot have {len(names)} nodes", f"ask for 1 to {NODES_MAX}")
+        raise UsageError(f"a cluster cannot have {len(names)} nodes", f"use 1 to {NODES_MAX} nodes")
     for path in paths:
         if not path.is_absolute() or not path.exists():
             raise ClusterError(

@@ -17,7 +17,7 @@ RANGES = (("10.128.0.0/10", "10.192.0.0/11"), ("172.16.0.0/12",), ("192.168.128.
 DEFAULT_BITS_MAX = 2
 """A full tunnel replaces the default route by 0.0.0.0/1 and 128.0.0.0/1. Routes that wide name no network."""
 NONE_FREE = "this machine has routes to all private addresses, so no subnet is free for the nodes"
-NONE_FREE_HINT = "disconnect the VPN, or use --backend netns, whose addresses this machine's routes do not see"
+NONE_FREE_HINT = "disconnect the VPN, or use --backend netns, whose network is isolated from this machine's routes"
 
 
 def free(taken: Iterable[IPv4Network]) -> list[IPv4Network]:

@@ -99,7 +99,7 @@ class Supervised:
 
     def _take(self, said: bytes) -> None:
         if not said:
-            raise ChildProcessError(0, "its supervisor has ended")
+            raise ChildProcessError(0, "the supervisor process that starts the program has exited")
         self._supervisor, self.pid, error = map(int, said.split())
         if error:
             raise OSError(error, os.strerror(error), self._program)

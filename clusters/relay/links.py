@@ -170,8 +170,13 @@ async def linked(ways: Mapping[str, Way]) -> AsyncIterator[dict[str, RelayLink]]
                 for link in links.values():
                     await link.start(stack)
             except OSError as error:
-                hint = "end what uses that port on this machine, or raise the limit of open files"
-                started.set_exception(ClusterError(f"a relay cannot listen: {error.strerror}", hint))
+                hint = "stop the program that uses that port on this machine, or raise the limit of open files"
+                started.set_exception(
+                    ClusterError(
+                        f"the TCP proxy that injects connection faults cannot listen on its port: {error.strerror}",
+                        hint,
+                    )
+                )
             else:
                 started.set_result(links)
                 await asyncio.wrap_future(ended)

@@ -85,7 +85,7 @@ class State:
         """
         self.index, self.time, self.digest, keys, leases, queues, tasks, members, *more = json.loads(data)
         if more:
-            raise NewerError("the snapshot has a part that this release does not know")
+            raise NewerError("the snapshot contains state that this release of the coordinator cannot read")
         self.keys.load(keys)
         self.leases.load(leases)
         self.queues.load(queues)
@@ -116,7 +116,9 @@ class State:
             except (KeyError, TypeError):
                 if self._knows(name, arguments):
                     raise
-                raise NewerError(f"entry {self.index} has a command {name!r} that this release cannot apply") from None
+                raise NewerError(
+                    f"log entry {self.index} has a command {name!r} that this release cannot apply"
+                ) from None
         self._digests.append(self.digest)
         return self._results
 

@@ -68,14 +68,14 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
         await _serve(arguments, partial(_line, log))
     except DamagedError as error:
         hint = (
-            "replace this member, or its folder by a backup if it is the only node; "
-            "never start this node with an empty one, since it would forget its votes"
+            "replace this member, or restore its folder from a backup if it is the only node; "
+            "never start this node with an empty folder, since it would forget its votes"
         )
         code, why = DAMAGED, f"damaged data: {arguments.data}: {error}; {hint}"
     except WrongFileError as error:
         code, why = WRONG_USE, f"wrong data: {error}"
     except NewerError as error:
-        code, why = WRONG_USE, f"newer data: {error}; they are not damaged: run the later release that wrote them"
+        code, why = WRONG_USE, f"newer data: {error}; the data is not damaged: run the later release that wrote it"
     except NotAddedError as error:
         code, why = CANNOT_RUN, f"the cluster did not add this node: {error}"
     except RemovedError:
@@ -127,15 +127,17 @@ def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse
     parser.add_argument("--bug", choices=sorted(BUGS), help="switch on one deliberate mistake")
     arguments = parser.parse_args(words)
     if arguments.join is None and arguments.node not in arguments.members:
-        parser.error(f"--node: there are the nodes 1 to {len(arguments.members)}")
+        parser.error(f"--node must be this node's position in --members, from 1 to {len(arguments.members)}")
     if arguments.join is not None and (arguments.address is None or arguments.members or arguments.node):
-        parser.error("--join: needs --address, and neither --node nor --members")
+        parser.error("--join needs --address, and cannot be combined with --node or --members")
     arguments.address = arguments.address or arguments.members[arguments.node]
     arguments.secret = environment.get(SECRET, "")
     if not re.fullmatch("[!-~]*", arguments.secret):
-        parser.error(f"{SECRET} may have letters, digits and ASCII punctuation, and no spaces")
+        parser.error(f"{SECRET} may contain only ASCII letters, digits and punctuation, and no spaces")
     if not arguments.secret and not ipaddress.ip_address(arguments.address[0]).is_loopback:
-        parser.error(f"others can reach this address: set {SECRET} to a secret that nodes and clients share")
+        parser.error(
+            f"other machines can reach this node's address: set {SECRET} to a secret that nodes and clients share"
+        )
     return arguments
 
 
@@ -166,7 +168,7 @@ def _port(text: str) -> int:
 
 def _name(text: str) -> str:
     if not re.fullmatch("[ -~]{1,100}", text):
-        raise argparse.ArgumentTypeError("a name has 1 to 100 characters of ASCII")
+        raise argparse.ArgumentTypeError("the cluster's name must have 1 to 100 printable ASCII characters")
     return text
 
 

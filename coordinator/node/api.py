@@ -69,17 +69,17 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     route = _ROUTES.get(kind, {}).get(method)
     if route is None:
         known = _ROUTES.get(kind) or [f"/{one}" for one in (*_ROUTES, "changes")]
-        raise BadRequestError(f"{method} {path}: there is no such request, only {', '.join(known)}", NOT_ALLOWED)
+        raise BadRequestError(f"{method} {path}: there is no such request; use one of {', '.join(known)}", NOT_ALLOWED)
     if query and method != "GET":
-        raise BadRequestError(f"{method} takes its fields in the body, and not after a question mark")
+        raise BadRequestError(f"{method} takes its fields in the JSON body, not in the query string")
     if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
-        raise BadRequestError(f"POST /{kind} takes no name")
+        raise BadRequestError(f"POST /{kind} takes no name in its path: send the request to /{kind} itself")
     fields = _query(query) if method == "GET" else _object(body) if isinstance(body, bytes) else body
     check_fields(fields, route.fields)
     try:
         return route.carry_out(replica, client, _unquoted(name), fields)
     except UnicodeDecodeError:
-        raise BadRequestError("the path is not valid UTF-8") from None
+        raise BadRequestError("the request's path is not valid UTF-8") from None
 
 
 @lru_cache(maxsize=256)
@@ -91,7 +91,7 @@ def _query(text: str) -> dict[str, str]:
     try:
         return dict(parse_qsl(text, keep_blank_values=True, errors="strict")) if text else {}
     except ValueError as error:
-        raise BadRequestError(f"the query cannot be read: {error}") from None
+        raise BadRequestError(f"the query string cannot be parsed: {error}") from None
 
 
 def _object(body: bytes) -> dict[str, Any]:
@@ -101,9 +101,9 @@ def _object(body: bytes) -> dict[str, Any]:
         found = json.loads(body)
         _require_json(found)
     except (ValueError, RecursionError) as error:
-        raise BadRequestError(f"the body is not valid JSON: {error}") from None
+        raise BadRequestError(f"the request body is not valid JSON: {error}") from None
     if not isinstance(found, dict):
-        raise BadRequestError("the body is not a JSON object")
+        raise BadRequestError("the request body is not a JSON object")
     return found
 
 
@@ -114,7 +114,7 @@ def _require_json(value: Any, level: int = 0) -> None:
         ValueError: there is a number like NaN or 1e999, half a surrogate pair, or too many levels.
     """
     if level > LEVELS_MAX:
-        raise ValueError(f"it has more than {LEVELS_MAX} levels")
+        raise ValueError(f"it is nested more than {LEVELS_MAX} levels deep")
     if isinstance(value, str):
         value.encode()
     elif isinstance(value, float) and not isfinite(value):
@@ -146,14 +146,14 @@ def _put_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, 
 def _post_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
     ttl, wait = microseconds(fields.get("ttl_s"), "ttl_s"), microseconds(fields.get("wait_s", 0), "wait_s", least_s=0)
     if wait > WAIT_US_MAX:
-        raise BadRequestError(f'"wait_s" is more than {WAIT_US_MAX // 1_000_000}')
+        raise BadRequestError(f'"wait_s" must be at most {WAIT_US_MAX // 1_000_000} seconds')
     replica.write(client, ["take", key, _value(key, fields), ttl, wait])
 
 
 def _value(key: str, fields: Mapping[str, Any]) -> str:
     checked_key(key)
     if "value" not in fields:
-        raise BadRequestError('"value" is missing')
+        raise BadRequestError('the field "value" is missing from the request')
     return canonical(fields["value"])
 
 

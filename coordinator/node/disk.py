@@ -83,7 +83,9 @@ class Disk:
             DamagedError: it is not.
         """
         if found.end < found.flushed:
-            raise DamagedError(f"the record at byte {found.end} cannot be read, and was on the disk")
+            raise DamagedError(
+                f"the record at byte {found.end} of the log cannot be read, although it had been fsynced"
+            )
 
     def write(self, batch: Sequence[Write]) -> None:
         """Write votes, entries and snapshots, and return when they are on the disk.

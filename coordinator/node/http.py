@@ -63,15 +63,17 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request 
     end = received.find(_HEAD_END, 0, HEAD_BYTES_MAX)
     if end < 0:
         if len(received) >= HEAD_BYTES_MAX:
-            raise BadRequestError(f"the head of the request has more than {HEAD_BYTES_MAX} bytes", TOO_LARGE)
+            raise BadRequestError(f"the request line and headers have more than {HEAD_BYTES_MAX} bytes", TOO_LARGE)
         return None
     head = _head(bytes(received[:end]))
     if not admits(head.authorization):
-        raise BadRequestError("send the cluster's secret, as `Authorization: Bearer SECRET`", UNAUTHORIZED)
+        raise BadRequestError(
+            "the secret is missing or wrong: send the cluster's secret as `Authorization: Bearer SECRET`", UNAUTHORIZED
+        )
     if head.length is None:
-        raise BadRequestError("send the length of the body as Content-Length", LENGTH_REQUIRED)
+        raise BadRequestError("the request needs a Content-Length header with the length of its body", LENGTH_REQUIRED)
     if head.length > BODY_BYTES_MAX:
-        raise BadRequestError(f"the body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
+        raise BadRequestError(f"the request body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
     begin = end + len(_HEAD_END)
     if len(received) < begin + head.length:
         return None
@@ -85,15 +87,15 @@ def _head(data: bytes) -> _Head:
     try:
         first, *lines = data.decode().split("\r\n")
     except UnicodeDecodeError:
-        raise BadRequestError("the head of the request is not valid UTF-8") from None
+        raise BadRequestError("the request line or a header is not valid UTF-8") from None
     begin = _FIRST_LINE.fullmatch(first)
     headers: dict[str, str] = {}
     for name, _, value in (line.partition(":") for line in lines):
         if not _HEADER_NAME.fullmatch(name) or (name.lower() == "content-length" and "content-length" in headers):
-            raise BadRequestError(f"the header {name!r} is malformed, or comes twice")
+            raise BadRequestError(f"the header {name!r} is malformed, or appears twice")
         headers[name.lower()] = value.strip()
     if begin is None:
-        raise BadRequestError("this is not an HTTP/1.1 request")
+        raise BadRequestError("the first line is not a valid HTTP/1.1 request line")
     method, target, version = begin.groups()
     is_last = version == "0" or headers.get("connection", "").lower() == "close"
     return _Head(method, target, headers.get("authorization", ""), _length(headers), is_last)

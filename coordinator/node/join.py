@@ -36,7 +36,9 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
         except ConnectionRefusedError as error:
             status, answer = NEVER_HAPPENED, {"error": str(error)}
         except (OSError, ValueError, IndexError) as error:
-            raise NotAddedError(f"no answer: {error}; see GET /members whether it was added") from None
+            raise NotAddedError(
+                f"the join request got no answer: {error}; check with GET /members whether this node was added anyway"
+            ) from None
         if status == DONE:
             return int(answer["id"])
         if status != NEVER_HAPPENED or loop.time() > end:

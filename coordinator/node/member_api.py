@@ -33,7 +33,7 @@ def _add(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
     address = _address(text(fields.get("address"), "address"))
     votes = fields.get("votes", True)
     if type(votes) is not bool:
-        raise BadRequestError('"votes" is neither true nor false')
+        raise BadRequestError('"votes" must be true or false')
     replica.write(client, ["member", "add", address, JOINING if votes else LEARNER])
 
 
@@ -45,9 +45,11 @@ def _address(given: str) -> str:
     except ValueError:
         raise BadRequestError('"address" is not in the form IP:PORT') from None
     if "%" in ip:
-        raise BadRequestError('"address" has a zone, which means nothing to other machines')
+        raise BadRequestError(
+            '"address" must not have an IPv6 zone (the part after %), because other machines cannot use it'
+        )
     if not 0 < whole(port, "address") < 1 << 16:
-        raise BadRequestError('"address" has no port from 1 to 65535')
+        raise BadRequestError('the port in "address" must be from 1 to 65535')
     return f"{ip}:{int(port)}"
 
 

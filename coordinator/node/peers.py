@@ -73,18 +73,28 @@ class Identity:
             secret, node, address, founders = (found[name] for name in ("secret", "node", "address", "founders"))
             is_known = hmac.compare_digest(secret.encode(), self._secret.encode())
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            raise MalformedError("it is not a node of a cluster") from None
+            raise MalformedError("the connecting peer did not send a valid coordinator handshake") from None
         if not is_known:
-            raise MalformedError("it has another secret")
+            raise MalformedError("the connecting node has another secret")
         for name, value in self._common.items():
             if found.get(name) != value:
-                raise MalformedError(f"it has the {name} {found.get(name)!r}, and not {value!r}")
+                raise MalformedError(
+                    f"the connecting node has the {name} {found.get(name)!r}, but {value!r} is expected"
+                )
         if founders and self._founders and founders != self._founders:
-            raise MalformedError(f"it was started with the members {founders!r}, and not {self._founders!r}")
+            raise MalformedError(
+                f"the connecting node was started with the members {founders!r}, "
+                f"but this cluster was started with {self._founders!r}"
+            )
         if type(node) is not int or node < 1 or node == self.node or type(address) is not str or ":" not in address:
-            raise MalformedError(f"it says that it is node {node!r} at {address!r}")
+            raise MalformedError(
+                f"the connecting node claims to be node {node!r} at {address!r}, "
+                "but that id or address is not valid for a peer"
+            )
         if found.get("target") != self.node:
-            raise MalformedError(f"it looks for node {found.get('target')!r}, and this is node {self.node}")
+            raise MalformedError(
+                f"the connecting node wants node {found.get('target')!r}, but has reached node {self.node}"
+            )
         return node, address
 
 
@@ -266,7 +276,7 @@ class Receiver(asyncio.Protocol):
         line, newline, rest = self._buffer.partition(b"\n")
         if not newline:
             if len(line) > HELLO_BYTES_MAX:
-                raise MalformedError("it is not a node of a cluster")
+                raise MalformedError("the connecting peer did not send a valid coordinator handshake")
             return False
         self._source = self._identity.accept(bytes(line))
         self._buffer = rest

@@ -73,7 +73,7 @@ def recover(buffer: bytes) -> Recovered:
         elif kind == SNAPSHOT:
             snapshot = Snapshot(first, second, data)
         elif kind > SNAPSHOT:
-            raise NewerError(f"the file has a record of the unknown kind {kind}")
+            raise NewerError(f"the log file has a record of the unknown kind {kind}")
     return Recovered(Saved(vote, entries, snapshot), offset, flushed, max(0, _used(buffer) - offset))
 
 
@@ -88,5 +88,5 @@ def _used(buffer: bytes) -> int:
 def _single(buffer: bytes, place: int, kind: int) -> tuple[int, int, bytes]:
     found, first, second, data, _ = decode(buffer, place, place=place)
     if found != kind:
-        raise DamagedError("the beginning of the file is damaged")
+        raise DamagedError("the header of the log file is damaged")
     return first, second, data

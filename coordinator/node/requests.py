@@ -51,7 +51,7 @@ def check_fields(fields: Fields, known: str) -> None:
         BadRequestError: there is another one.
     """
     if fields and (wrong := fields.keys() - known.split()):
-        has = f"it can have {known.replace(' ', ', ')}" if known else "it has no fields"
+        has = f"the allowed fields are {known.replace(' ', ', ')}" if known else "it takes no fields"
         raise BadRequestError(f"this request has no field {json.dumps(min(wrong))}: {has}")
 
 
@@ -67,7 +67,7 @@ def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:
         BadRequestError: it is not a time, or less than `least_s`.
     """
     if type(value) not in (int, float) or not least_s <= value <= TIME_S_MAX:
-        raise BadRequestError(f'"{name}" is not a number of seconds up to {TIME_S_MAX}')
+        raise BadRequestError(f'"{name}" must be a number of seconds from {least_s:g} to {TIME_S_MAX}')
     return int(value * 1_000_000 + 0.5)
 
 
@@ -80,7 +80,7 @@ def whole(value: Any, name: str) -> int:
     if type(value) is str and value.isascii() and value.isdigit() and len(value) < 20:
         value = int(value)
     if type(value) is not int or not 0 <= value < 1 << 62:
-        raise BadRequestError(f'"{name}" is not an integer')
+        raise BadRequestError(f'"{name}" must be a non-negative integer below 2^62')
     return value
 
 
@@ -91,7 +91,7 @@ def text(value: Any, name: str) -> str:
         BadRequestError: it is none.
     """
     if type(value) is not str or not value:
-        raise BadRequestError(f'"{name}" is not a string')
+        raise BadRequestError(f'"{name}" must be a non-empty string')
     return value
 
 
@@ -102,7 +102,7 @@ def texts(value: Any, name: str) -> list[str]:
         BadRequestError: it is none.
     """
     if type(value) is not list:
-        raise BadRequestError(f'"{name}" is not a list')
+        raise BadRequestError(f'"{name}" must be a list')
     return [text(one, name) for one in value]
 
 

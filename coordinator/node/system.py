@@ -67,7 +67,7 @@ def lock(folder: Path) -> int | None:
         _FCNTL.flock(opened, _FCNTL.LOCK_EX | _FCNTL.LOCK_NB)
     except BlockingIOError as error:
         os.close(opened)
-        raise OSError(error.errno, "another process uses this folder", str(folder)) from None
+        raise OSError(error.errno, "another process is already using this data folder", str(folder)) from None
     return opened
 
 

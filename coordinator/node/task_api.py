@@ -35,7 +35,7 @@ from kingslayer.coordinator.node.requests import (
 def _submit(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
     priority = fields.get("priority", 0)
     if type(priority) is not int or abs(priority) >= 1 << 53:
-        raise BadRequestError('"priority" is not an integer')
+        raise BadRequestError('"priority" must be an integer between -2^53 and 2^53')
     wanted: dict[str, Any] = {
         "type": text(fields["type"], "type") if fields.get("type", "") != "" else "",
         "priority": priority,

@@ -59,12 +59,12 @@ def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]
     """
     parts = fields.get("parts")
     if type(parts) is not list or not 0 < len(parts) <= PARTS_MAX:
-        raise BadRequestError(f'"parts" is not a list of 1 to {PARTS_MAX} parts')
+        raise BadRequestError(f'"parts" must be a list of 1 to {PARTS_MAX} operations')
     checked = []
     for part in parts:
         checks = kinds.get(part[0]) if type(part) is list and part and type(part[0]) is str else None
         if checks is None or len(part) != 2 + len(checks):
-            raise BadRequestError(f"{canonical(part)[:100]} is not a valid part of this request")
+            raise BadRequestError(f"{canonical(part)[:100]} in `parts` is not an operation that this request accepts")
         checked.append(
             [part[0], checked_key(part[1]), *(check(at) for check, at in zip(checks, part[2:], strict=True))]
         )

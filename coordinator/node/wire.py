@@ -94,7 +94,7 @@ def take_message(received: bytearray) -> PeerMessage | Piece | None:
     length, number = _HEAD.unpack_from(received)
     end = _LENGTH_BYTES + length
     if length > FRAME_BYTES_MAX or number >= len(_READERS) or end < _READERS[number][1].size:
-        raise MalformedError("it sent something that is not a message")
+        raise MalformedError("the peer sent data that is not a valid Raft message")
     if len(received) < end:
         return None
     kind, numbers, has_data = _READERS[number]
@@ -130,6 +130,6 @@ def _entries(data: bytes, first: int) -> tuple[Entry, ...]:
     while offset < len(data):
         kind, term, index, text, offset = decode(data, offset)
         if kind != ENTRY or index != first + len(entries):
-            raise MalformedError("it sent a damaged entry")
+            raise MalformedError("the peer sent a damaged log entry")
         entries.append(Entry(term, index, text))
     return tuple(entries)

@@ -71,7 +71,9 @@ def on_team(address: str, use: Callable[[Team], Coroutine[Any, Any, T]], project
     try:
         return _run(joined())
     except UnicodeEncodeError as error:
-        raise UsageError(f"{error.object!r} is not valid UTF-8", "is your terminal set to another encoding?") from None
+        raise UsageError(
+            f"{error.object!r} is not valid UTF-8", "check that your terminal and your locale use UTF-8"
+        ) from None
 
 
 async def _explained(team: Team, error: UnreachableError) -> UnreachableError:
@@ -102,7 +104,7 @@ async def work(
             break
         failed = [] if is_completed else [*failed, task.id]
         if len(failed) >= FAILURES_MAX and len({*failed}) > 1:
-            _tell(f"{len(failed)} tries in a row failed, so this agent stops. Is its command right?")
+            _tell(f"{len(failed)} tries in a row failed, so this agent stops. Check the command that it runs")
             break
         if not is_completed:
             await asyncio.sleep(FAILURE_PAUSE_S)
@@ -118,9 +120,14 @@ async def _tell_the_rest(team: Team, can: Sequence[str], *, has_worked: bool) ->
     if not has_worked:
         needed = {need for needs in status.needs.values() for need in needs} - {*can}
         led = {need for need in needed if need.startswith((LEADER, SUBTREE))}
-        hint = f". Others need an agent that can {', '.join(sorted(needed - led))}: see --can" if needed - led else ""
+        hint = (
+            f". Other tasks need an agent that can {', '.join(sorted(needed - led))}: see --can" if needed - led else ""
+        )
         if led:
-            hint += f". Others are for {', '.join(sorted(led))}: run `work` in the command of `kingslayer team lead`"
+            hint += (
+                f". Other tasks are reserved for {', '.join(sorted(led))}: "
+                "to do them, run `work` under `kingslayer team lead`"
+            )
         _tell(f"there is no task for this agent{hint}")
     if busy := [f"{task.id} ({task.agent})" for task in status.tasks[:LISTED_MAX]]:
         _tell(f"Others still work on {', '.join(busy)}. With --wait, this agent would take over if one of them dies")
@@ -165,7 +172,11 @@ async def _do(task: ClaimedTask, command: Sequence[str], agent: str) -> bool | N
         is_counted = await (task.fail(output or f"exit code {code}") if code else task.complete())
     how = f"failed with exit code {code}" if code else "completed"
     how = f"not now; it pauses for {task.pause_s:.0f} s" if task.is_postponed else how
-    _tell(f"{task.id}: {how}" if is_counted else f"{task.id}: this does not count, because {task.lost_to}")
+    _tell(
+        f"{task.id}: {how}"
+        if is_counted
+        else f"{task.id}: the command's outcome does not count, because {task.lost_to}"
+    )
     return None if task.is_postponed else is_counted and not code
 
 
@@ -198,7 +209,9 @@ async def lead(
                         failures = 1 + failures * (time.monotonic() - began_s < SETTLED_S)
                         await leadership.tell(f"the command of {team.me} failed with exit code {code}")
                         if failures >= RESPAWNS_MAX:
-                            _tell(f"the command failed {failures} times in a row, so this agent stops. Is it right?")
+                            _tell(
+                                f"the command failed {failures} times in a row, so this agent stops. Check the command"
+                            )
                             return code
                         _tell(f"the command failed with exit code {code}. Whoever leads next starts it again")
                 if failed:
@@ -210,7 +223,9 @@ async def lead(
             except LeaseLostError:
                 pass
             await _end_if_replaced(team, name, leadership.epoch)
-            _tell(f"{team.me} may not lead {name} any more, and has ended the command. Waiting to lead again")
+            _tell(
+                f"{team.me} may no longer be the leader of {name}, and has stopped the command. Waiting to lead again"
+            )
     finally:
         copying.cancel()
         await _copied(team, name)
@@ -294,7 +309,9 @@ async def note(team: Team, text: str) -> None:
     """
     name, epoch = os.environ.get(LEADS), os.environ.get(EPOCH)
     if not name or not epoch or not epoch.isdecimal():
-        raise UsageError("only a leader can leave notes", "use this in the command of `kingslayer team lead`")
+        raise UsageError(
+            "only a leader can leave notes", "write notes from within the command that `kingslayer team lead` runs"
+        )
     await team.note(name, int(epoch), text)
 
 
@@ -312,7 +329,10 @@ async def hold(team: Team, patterns: Sequence[str], lease_s: float, command: Seq
             command, variables, stop_s=lease.stop_s, until_s=lambda: lease.until_s, is_talking=True
         )
         if not lease.has_time():
-            raise LeaseLostError(f"{team.me} may have lost its hold on {patterns[0]!r}, and has stopped the command")
+            raise LeaseLostError(
+                f"{team.me} may have lost its hold on {patterns[0]!r} because its lease was not renewed in time, "
+                "so it has stopped the command"
+            )
         return ended.code
 
 
@@ -322,11 +342,15 @@ def serve(ip: str, port: int | None, data: Path | None, join: str | None, *, is_
     if join == "":
         if not os.environ.get(VARIABLE):
             raise UsageError(
-                f"--join needs the variable {VARIABLE}", "the service's `serve` prints a line that sets it"
+                f"--join needs the variable {VARIABLE}, with the address of the service to join",
+                "run the `export` line that `kingslayer team serve` printed on the first machine",
             )
         join = places.address_of(os.environ[VARIABLE])
     elif join and "@" in join:
-        _tell(f"warning: `ps` shows this secret to all users. Put the address into {VARIABLE}, and write only --join")
+        _tell(
+            "warning: the address after --join contains a secret, which `ps` shows to all users. "
+            f"Put the address into {VARIABLE}, and give --join without a value"
+        )
     join = join or ""
     ip, port = ip or service.own_ip(folder, join), port or service.own_port(folder)
 

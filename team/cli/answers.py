@@ -95,7 +95,7 @@ async def show(team: Team, name: str, *, only_result: bool, as_json: bool) -> No
     if not only_result:
         _print(task, one_task_lines(task, time.time()), as_json=as_json)
     elif task.state != "completed":
-        raise NotFreeError(f"{name} has no result: it is {task.state}")
+        raise NotFreeError(f"the task {name} has no result: it is {task.state}")
     else:
         _print_data(task.result, as_json=as_json)
 
@@ -182,7 +182,7 @@ async def end(team: Team, name: str, how: Callable[[ClaimedTask], Awaitable[bool
     """
     task = await team.resume(name)
     if not await how(task):
-        raise NotFreeError(f"this was not accepted for {name}: {task.lost_to}")
+        raise NotFreeError(f"the outcome that you reported for the task {name} was not accepted: {task.lost_to}")
     await _print_state(team, name)
 
 
@@ -196,7 +196,7 @@ async def stopped(team: Team, name: str, change: Awaitable[None], state: str) ->
     end_s = time.monotonic() + STOPPED_S
     while (is_stopping := (await team.task(name)).is_stopping) and time.monotonic() < end_s:
         await asyncio.sleep(POLL_S)
-    say(f"{name} is {state}{'. Its agent has not stopped yet; nobody else begins before it has' * is_stopping}")
+    say(f"{name} is {state}{'. Its agent has not stopped yet; until it has, no other agent can start' * is_stopping}")
 
 
 async def events(team: Team, name: str, *, as_json: bool) -> None:
@@ -233,8 +233,11 @@ async def export(team: Team, file: Path, *, replaces: bool = False, all_projects
             if not replaces:
                 raise UsageError(f"{file} already exists", "name another file, or add --force to replace it")
             if loss := backups.loss(_content(file), parts):
-                hint = "choose the project with --project, or all with --all. If this one is right, remove the file"
-                raise UsageError(f"{file} is not replaced by {what}: {loss}", hint)
+                hint = (
+                    "choose the project to export with --project, "
+                    "or all with --all. To replace the file anyway, delete it first"
+                )
+                raise UsageError(f"refusing to overwrite {file} with a backup of {what}: {loss}", hint)
         if file == STANDARD_INPUT:
             sys.stdout.buffer.write(data)
             sys.stdout.buffer.flush()

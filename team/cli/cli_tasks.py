@@ -98,7 +98,7 @@ def edit(task: str, text: str | None, file: Path | None, **changes: Any) -> None
     from kingslayer.team.cli import answers
 
     if text is not None and file:
-        raise click.UsageError("choose one of TEXT and --file")
+        raise click.UsageError("TEXT and --file cannot be used together: give only one of them")
     with_team(lambda team: answers.edit(team, task, text, file, changes))
 
 
@@ -151,7 +151,7 @@ def claim(task: str, can: tuple[str, ...], for_s: float, victim: str, as_json: b
 
     require_ordinary(can)
     if task and victim:
-        raise click.UsageError("choose one of TASK and --from")
+        raise click.UsageError("TASK and --from cannot be used together: give only one of them")
     return with_team(lambda team: answers.claim(team, task, victim, can, for_s, as_json=as_json), is_recurring=True)
 
 
@@ -166,7 +166,7 @@ def done(task: str, result: str | None, file: Path | None, force: bool) -> None:
     from kingslayer.team.cli import answers
 
     if result is not None and file:
-        raise click.UsageError("choose one of RESULT and --file")
+        raise click.UsageError("RESULT and --file cannot be used together: give only one of them")
     with_team(lambda team: answers.done(team, task, result, file, by_hand=force), is_recurring=True)
 
 
@@ -299,7 +299,11 @@ def require_ordinary(can: tuple[str, ...]) -> None:
     from kingslayer.team.leaders.leaderships import LEADER, SUBTREE
 
     if any(name.startswith((LEADER, SUBTREE)) for name in can):
-        raise click.BadParameter("only the command of a leader can do the leader's tasks", param_hint="--can")
+        raise click.BadParameter(
+            "a leader's capabilities are reserved: "
+            "only a command that runs under `kingslayer team lead` can take the leader's tasks",
+            param_hint="--can",
+        )
 
 
 COMMANDS: Final = (

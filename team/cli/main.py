@@ -24,9 +24,11 @@ def _ip(_: click.Context, __: click.Parameter, text: str) -> str:
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is not an IPv4 address, such as 10.0.0.5") from None
+        raise click.BadParameter(f"{text!r} is not an IPv4 address; give one such as 10.0.0.5") from None
     if address.is_unspecified:
-        raise click.BadParameter("give the address at which the other machines can reach this one")
+        raise click.BadParameter(
+            f"{text} is a wildcard address: give the address at which the other machines can reach this machine"
+        )
     return text
 
 
@@ -56,12 +58,12 @@ def team(context: click.Context, watch: bool, brief: bool, as_json: bool) -> Non
     require_posix("kingslayer team")
     if context.invoked_subcommand is not None:
         if watch:
-            raise click.UsageError("--watch shows the status, so it cannot be combined with a command")
+            raise click.UsageError("--watch shows the status, so it cannot be combined with a subcommand")
         if as_json:
             raise click.UsageError(f"write --json after the command: team {context.invoked_subcommand} --json")
     else:
         if watch and as_json:
-            raise click.UsageError("choose one of --watch and --json")
+            raise click.UsageError("--watch and --json cannot be used together: give only one of them")
         from kingslayer.team.cli import answers
 
         with_team(answers.watch if watch else lambda team: answers.status(team, as_json=as_json, is_brief=brief))

@@ -123,7 +123,9 @@ class Tools:
             text = beginning(whole[offset:])
             return {"id": id, part: text, "length": len(whole), **_next(offset + len(text), len(whole))}
         if offset:
-            raise UsageError("an offset needs a part", f"choose one of {', '.join(_PARTS)}")
+            raise UsageError(
+                "`offset` can be used only together with `part`", f"set `part` to one of {', '.join(_PARTS)}"
+            )
         rest = brief({name: value for name, value in task.items() if name not in _PARTS and name != "after"})
         rest |= {"after": task["after"]} if "after" in task else {}
         parts, offsets = shared({(id, name): task[name] for name in _PARTS if name in task}, _room(rest))
@@ -184,7 +186,10 @@ class Tools:
         self._holds, self._lost, self._told = [], [], 0
         await asyncio.gather(*map(_release, holds))
         if lost:
-            raise LeaseLostError(f"your hold of {_some(lost)} did not last", "others may have changed these files")
+            raise LeaseLostError(
+                f"you lost your hold on {_some(lost)} before you released it",
+                "other agents may have changed these files in the meantime, so check them",
+            )
         return {"released": len(holds)}
 
     async def team_status(self, offset: int = 0) -> dict[str, Any]:
@@ -205,8 +210,10 @@ class Tools:
         """Return what the agent has not been told yet about its holds; "" if all are in force."""
         unsure = await self._check_holds()
         lost, self._told = self._lost[self._told :], len(self._lost)
-        news = [f"You have lost your hold of {_some(lost)}. Others may have changed these files."] * bool(lost)
-        news += [f"The service does not confirm your hold of {_some(unsure)}. Do not change them now."] * bool(unsure)
+        news = [f"You have lost your hold on {_some(lost)}. Other agents may have changed these files."] * bool(lost)
+        news += [f"The service has not confirmed your hold on {_some(unsure)}. Do not change these files now."] * bool(
+            unsure
+        )
         return " ".join(news)
 
     async def close(self) -> None:
@@ -232,14 +239,14 @@ class Tools:
 
     def _claimed(self, name: str) -> ClaimedTask:
         if name not in self._tasks:
-            raise UsageError(f"you have not claimed {name}", "call claim_task first")
+            raise UsageError(f"you have not claimed the task {name}", "call claim_task first")
         return self._tasks[name]
 
     async def _ended(self, task: ClaimedTask, ending: Awaitable[bool]) -> dict[str, Any]:
         counts = await ending
         self._tasks.pop(task.id, None)
         if not counts:
-            raise UsageError(f"this was not accepted for {task.id}: {task.lost_to}")
+            raise UsageError(f"the outcome that you reported for the task {task.id} was not accepted: {task.lost_to}")
         return await self._state(task.id)
 
     async def _taken_away(self, name: str, change: Awaitable[None]) -> dict[str, Any]:
@@ -263,7 +270,7 @@ async def _release(hold: _Hold) -> None:
 def _require_at_least(least: int, **numbers: int) -> None:
     for name, number in numbers.items():
         if number < least:
-            raise UsageError(f"the {name} {number} is not valid", f"choose {least} or more")
+            raise UsageError(f"{number} is too small for the argument `{name}`", f"choose {least} or more")
 
 
 def _room(used: object) -> int:
@@ -290,7 +297,10 @@ class _Server(MCPServer):
         """Refuse unknown arguments. The SDK drops them, so a misspelt `after` would lose a dependency."""
         known = inspect.signature(getattr(Tools, name)).parameters.keys() - {"self"} if name in TOOLS else arguments
         if unknown := sorted(arguments.keys() - known):
-            raise ToolError(f"{name} has no argument {_some(unknown)}. It has: {', '.join(sorted(known)) or 'none'}")
+            raise ToolError(
+                f"the tool {name} has no argument {_some(unknown)}. "
+                f"Its arguments are: {', '.join(sorted(known)) or 'none'}"
+            )
         return await super().call_tool(name, arguments, *more, **options)
 
 

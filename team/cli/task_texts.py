@@ -46,9 +46,11 @@ def require(text: str) -> None:
         UsageError: it is empty, has a NUL, is not valid UTF-8, or is too long.
     """
     if not text.strip() or "\0" in text:
-        raise UsageError("a task needs a description", "its text cannot be empty, and cannot have a NUL character")
+        raise UsageError("a task needs a description", "give a text that is not empty and contains no NUL character")
     if re.search("[\ud800-\udfff]", text):  # what Python makes of other bytes in an argument
-        raise UsageError("the text of a task is not valid UTF-8", "convert it, as with `iconv -t utf-8`")
+        raise UsageError(
+            "the text of a task is not valid UTF-8", "convert it to UTF-8, for example with `iconv -t utf-8`"
+        )
     as_json("a task", text, PAYLOAD_BYTES_MAX)
 
 
@@ -57,7 +59,10 @@ def read(text: str | None, file: Path | None, *, each: bool) -> list[str]:
     whole = text if text is not None and text != "-" else given(text, file).rstrip("\n")
     texts = items(whole) if each else [whole]
     if not texts:
-        raise UsageError("the text has no unticked Markdown list item", 'begin each task with "- "')
+        raise UsageError(
+            "found no tasks to add: the text has no Markdown list items, or all of them are checked off",
+            'begin each task with "- "',
+        )
     for one in texts:
         require(one)
     return texts
@@ -76,7 +81,7 @@ def items(markdown: str) -> list[str]:
         item = None if is_code or _RULE.fullmatch(line) else _ITEM.fullmatch(line)
         goes_on = not (follows_gap or item or is_code or line.startswith("#") or _RULE.fullmatch(line))
         if not is_code and _NO_SPACE.match(line):
-            say(f"warning: line {number} begins no task, because no space follows its bullet", err=True)
+            say(f"warning: line {number} does not start a task, because no space follows its bullet", err=True)
         if depth is not None and (not line.strip() or indent > depth + 1 or goes_on):
             found[-1][2].append(line)
         elif item and indent < 4:

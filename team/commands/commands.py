@@ -56,7 +56,7 @@ def require(command: Sequence[str]) -> None:
         UsageError: it does not.
     """
     if shutil.which(command[0]) is None:
-        raise UsageError(f"there is no command {command[0]!r}", "is it installed, and on your PATH?")
+        raise UsageError(f"there is no command {command[0]!r}", "check that it is installed and on your PATH")
 
 
 def require_task_outside_scripts(command: Sequence[str]) -> None:
@@ -70,8 +70,12 @@ def require_task_outside_scripts(command: Sequence[str]) -> None:
         if any(TASK in script for script in _scripts(name, rest)):
             hint = 'in a shell script, write "$KINGSLAYER_TASK" instead; other languages can read that variable, too'
             if name == "ssh":
-                hint = """send it as input: sh -c 'printf %s "$KINGSLAYER_TASK" | ssh HOST COMMAND'"""
-            raise UsageError(f"{TASK} is in a script for {name}, which would run parts of a task's text as code", hint)
+                hint = """send the text on stdin: sh -c 'printf %s "$KINGSLAYER_TASK" | ssh HOST COMMAND'"""
+            raise UsageError(
+                f"the placeholder {TASK} cannot be used inside a script for {name}, "
+                f"because {name} would run parts of a task's text as code",
+                hint,
+            )
 
 
 def _scripts(program: str, words: Sequence[str]) -> Sequence[str]:

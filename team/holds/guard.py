@@ -34,7 +34,10 @@ def install(on: str = "", project: str = "") -> Path:
     hook = Path(_git("rev-parse", "--git-path", "hooks")) / "pre-commit"
     line = f"{shlex.quote(str(Path(sys.argv[0]).absolute()))} {MARK} || exit 1"
     if (unguarded := _unguarded_worktree(hook)) is not None and not _shares_hooks():
-        what = f"because of core.hooksPath, each worktree has its own hooks, and {unguarded} would not be guarded"
+        what = (
+            "cannot install the pre-commit hook: core.hooksPath gives each worktree its own hooks, "
+            f"so commits in {unguarded} would not be checked"
+        )
         hint = "add this line to the project's executable pre-commit hook, and commit it on every branch"
         raise UsageError(what, f"{hint}: kingslayer {MARK} || exit 1")
     if MARK in places.text_in(hook):
@@ -43,9 +46,15 @@ def install(on: str = "", project: str = "") -> Path:
         return hook
     if _shares_hooks():
         hint = f"add this line to {hook}; it checks only the repositories where you ran `guard`: {line}"
-        raise UsageError("other repositories use the same hooks, because of core.hooksPath", hint)
+        raise UsageError(
+            "cannot install the pre-commit hook: core.hooksPath names a hooks folder that other repositories share",
+            hint,
+        )
     if hook.exists():
-        raise UsageError(f"there is another hook in {hook}", f"add this line to it: {line}")
+        raise UsageError(
+            f"cannot install the pre-commit hook: there is already another hook in {hook}",
+            f"add this line to that hook: {line}",
+        )
     hook.parent.mkdir(parents=True, exist_ok=True)
     hook.write_bytes(os.fsencode(f"#!/bin/sh\n{line}\n"))
     hook.chmod(0o755)
@@ -80,7 +89,9 @@ async def check_commit(team: Team) -> None:
         for pattern in () if _is_own(hold, agents) else hold.patterns:
             if held := [os.fsencode(name).decode(errors="replace") for name in files if covers(pattern, name)]:
                 what = f"{hold.agent} holds {pattern}, and this commit changes {', '.join(held[:3])}"
-                raise HeldError(what, "commit when it has ended; `kingslayer team` shows it")
+                raise HeldError(
+                    what, "commit after that agent has released the files; `kingslayer team` shows all holds"
+                )
 
 
 def _changed() -> list[str]:
@@ -158,5 +169,7 @@ def _shares_hooks() -> bool:
 def _git(*words: str) -> str:
     found = places.git(*words)
     if found is None:
-        raise UsageError(f"git {words[0]} failed", "go to a folder of your repository")
+        raise UsageError(
+            f"`git {words[0]}` failed in the current folder", "run this command inside your git repository"
+        )
     return found

@@ -135,7 +135,9 @@ class FileHolds:
         `around` are the keys of the holds whose command this process is.
         """
         if not 0 < len(patterns) <= NAMES_MAX or not wait_s >= 0:
-            raise UsageError(f"a hold needs 1 to {NAMES_MAX} patterns, and a wait of 0 s or more")
+            raise UsageError(
+                f"to hold files, give 1 to {NAMES_MAX} patterns of paths, and a waiting time of 0 s or more"
+            )
         for pattern in patterns:
             choices_of(pattern)
 
@@ -144,7 +146,7 @@ class FileHolds:
 
         key = await self._wait(take, patterns, self._now_s() + wait_s, around)
         self._holders[key.name] = asyncio.current_task()
-        lost = f"{self._me} stopped, because it may not hold {patterns[0]!r} any more"
+        lost = f"{self._me} stopped, because it may have lost its hold on {patterns[0]!r}"
         try:
             async with key.kept(LeaseLostError(lost, "try again; `kingslayer team` shows who has the files now")):
                 yield key
@@ -186,7 +188,7 @@ class FileHolds:
                 await key.remove()
                 return other
             if not await key.begin():  # nobody removes a hold whose key exists
-                raise Indefinite("the lease ended before the hold began")
+                raise Indefinite("the agent's lease expired before it could take hold of the files")
         except (OpError, UnreachableError, asyncio.CancelledError):
             await self.release(key)
             raise
@@ -213,9 +215,12 @@ class FileHolds:
                 name, other = found
                 what = f"{other.agent} holds {', '.join(other.patterns)}"
                 if name in around or self._holders.get(name, False) is asyncio.current_task():
-                    raise UsageError(f"this hold would wait for itself: {what}", "name all patterns in one hold")
+                    raise UsageError(
+                        f"this hold is nested in another hold on the same files, so it would wait for itself: {what}",
+                        "name all patterns in one hold",
+                    )
                 if other.gone_s:
-                    what += f", and is gone. That ends within {other.lease_s:g} s, when it has certainly stopped"
+                    what += f", and is gone. Its hold expires within {other.lease_s:g} s"
                 if self._now_s() >= end_s:
                     raise HeldError(what, "try again later; `kingslayer team` shows all holds")
                 if told is None:

@@ -40,7 +40,8 @@ def parts_of(pattern: str) -> Parts:
     parts = tuple(part for part in pattern.split("/") if part not in ("", "."))
     if pattern.startswith("/") or ".." in parts or not parts or len(pattern) > PATTERN_CHARS_MAX:
         raise UsageError(
-            f"{pattern!r} is not a path within a repository", "write it from the root, such as 'src/auth/**'"
+            f"{pattern!r} is not a path within a repository",
+            "write it relative to the repository's root, such as 'src/auth/**'",
         )
     return parts
 
@@ -67,7 +68,10 @@ def choices_of(pattern: str) -> frozenset[Parts]:
         else:
             choices = found[1].split(",")
         waiting += [text[: found.start()] + choice + text[found.end() :] for choice in choices]
-    raise UsageError(f"{pattern!r} expands to too many alternatives", "hold the folder, or use *")
+    raise UsageError(
+        f"the braces in the pattern {pattern!r} expand to too many alternatives",
+        "hold the whole folder, or use * instead of braces",
+    )
 
 
 def cover_of(patterns: Iterable[str]) -> str:

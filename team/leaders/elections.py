@@ -120,7 +120,9 @@ class Elections:
 
         def wishing(now: LeaderState | None) -> LeaderState:
             if now is None:
-                raise UsageError(f"there has never been a leader of {name!r}", "`kingslayer team` lists all elections")
+                raise UsageError(
+                    f"the election {name!r} has never had a leader", "`kingslayer team` lists all elections"
+                )
             return change(now)
 
         await self._records.update(_record(name), LeaderState, wishing)
@@ -194,8 +196,11 @@ class Elections:
 
 def replaced(state: LeaderState, epoch: int) -> LeaseLostError:
     """Return the error for a leader of an earlier epoch."""
-    what = f"{state.agent or 'another agent'} leads {state.name} since epoch {state.epoch}"
-    return LeaseLostError(f"{what}, and epoch {epoch} is over", "start it again to wait for the lead")
+    what = f"{state.agent or 'another agent'} has led {state.name} since epoch {state.epoch}"
+    return LeaseLostError(
+        f"{what}, so the leadership of epoch {epoch} is over",
+        "to stand for election again, restart the replaced leader",
+    )
 
 
 async def skip_epochs(records: Records) -> None:

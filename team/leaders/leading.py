@@ -99,7 +99,8 @@ async def require_candidate(roster: Roster, name: str, agent: str) -> None:
     candidates = [each.name for each in present if name in each.stands]
     if agent not in candidates:
         raise UsageError(
-            f"{agent!r} is not a candidate for {name!r}", f"its candidates: {', '.join(candidates) or 'none'}"
+            f"{agent!r} is not a candidate in the election {name!r}",
+            f"the current candidates are: {', '.join(candidates) or 'none'}",
         )
 
 
@@ -107,7 +108,8 @@ async def write_notes(elections: Elections, name: str, epoch: int, text: str) ->
     """Store the notes of the leader of an epoch; see Leading.note."""
     if len(text) > NOTES_CHARS_MAX:
         raise UsageError(
-            f"notes are limited to {NOTES_CHARS_MAX:,} characters", "put the text into a file, and refer to that file"
+            f"a leader's notes are limited to {NOTES_CHARS_MAX:,} characters",
+            "put the text into a file, and refer to that file",
         )
     await elections.change(name, epoch, lambda now: msgspec.structs.replace(now, notes=text))
 
@@ -155,7 +157,7 @@ class Candidate:
     @asynccontextmanager
     async def _leading(self, state: LeaderState, key: LeasedKey, load_max: float) -> AsyncIterator[Leading]:
         attending = asyncio.create_task(self._attend(state.epoch, key, load_max))
-        lost = f"{self._me} stopped, because it may not lead {self._name!r} any more"
+        lost = f"{self._me} stopped, because it may no longer be the leader of {self._name!r}"
         try:
             error = LeaseLostError(lost, "`kingslayer team` shows who leads now")
             async with key.kept(error), self._leaderships.leading(self._name, state.epoch):
@@ -183,7 +185,7 @@ class Candidate:
                         if state.agent:
                             LOG.info("%s leads %s at epoch %d. Waiting", state.agent, self._name, state.epoch)
                         else:
-                            LOG.info("The leader of %s is gone. Waiting one lease, until it has stopped", self._name)
+                            LOG.info("The leader of %s is gone. Waiting for its lease to expire", self._name)
             await asyncio.sleep(POLL_S)
             try:
                 state, is_cut_off = await self._elections.look(self._name), False

@@ -11,9 +11,9 @@ from urllib.parse import quote, unquote
 from kingslayer.api.errors import UsageError
 
 FORMS: Final = (
-    "coordinator://SECRET@HOST:PORT, as `kingslayer team serve` prints it, or its folder of data; "
+    "coordinator://SECRET@HOST:PORT, as `kingslayer team serve` prints it, or the path of the service's data folder; "
     "etcd://[USER:PASSWORD@]HOST:PORT, or with TLS etcds://…?ca=FILE&cert=FILE&key=FILE. "
-    "Further nodes can follow, each after a comma"
+    "Separate several nodes with commas"
 )
 _NODE: Final = r"[^:\s/@,?]+:\d{1,5}"
 _ADDRESS: Final = re.compile(rf"(coordinator|etcds?)://(?:(.+?)@)?({_NODE}(?:,{_NODE})*)/?(?:\?(.*))?")
@@ -54,8 +54,8 @@ def parse(address: str) -> Address:
     files = {name: path for name, _, path in (part.partition("=") for part in (found[4] or "").split("&") if part)}
     if files and (found[1] != "etcds" or files.keys() - _FILES or ("cert" in files) != ("key" in files)):
         raise UsageError(
-            f"the options of {without_secret(address)!r} are wrong",
-            f"cert and key must be given together. Write {FORMS}",
+            f"the address {without_secret(address)!r} has invalid TLS options",
+            f"only etcds:// takes options (ca, cert and key), and cert and key must be given together. Write {FORMS}",
         )
     paths = {name: Path(unquote(path)).expanduser().absolute() for name, path in files.items()}
     return Address(found[1], found[2] or "", tuple(found[3].split(",")), paths)

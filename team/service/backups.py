@@ -32,7 +32,7 @@ _IMPORT: Final = "import"
 """The key with the checksum of a file whose import has begun and not ended."""
 _RESULT_BYTES_MAX: Final = 1_048_000
 """Release 0.1 took any result that fitted into a request."""
-_HINT: Final = "name a whole file that `kingslayer team export` wrote"
+_HINT: Final = "give a complete, unchanged file that `kingslayer team export` wrote"
 
 
 class _Line(msgspec.Struct, frozen=True):
@@ -102,7 +102,7 @@ class Backups(NamedTuple):
         await self.board.follow_old()
         (begun,), (tasks,) = await self.cards.store.get(_IMPORT), await self.cards.store.scan(below("task/", 1))
         if tasks and not (begun and begun.value == checksum):
-            hint = "import into an empty one; --project names another one"
+            hint = "a backup can be imported only into an empty project: choose one with --project"
             raise UsageError(f"the project {self.project} already has tasks", hint)
 
     async def fill(self, part: Part, checksum: str) -> None:
@@ -149,7 +149,10 @@ async def restore(data: bytes, name: str, backups_of: Callable[[str], Backups], 
     checksum = hashlib.sha256(data).hexdigest()
     parts = [part for part in parts_of(data, name) if not part.is_of_all or only in ("", part.project)]
     if not parts:
-        raise UsageError(f"{name} has no project {only}", "without --project, all its projects are imported")
+        raise UsageError(
+            f"the backup {name} has no project {only}",
+            "check the project's name, or leave out --project to import all projects in the backup",
+        )
     targets = [(backups_of(part.project if part.is_of_all else own), part) for part in parts]
     for backups, part in targets:
         _check(part, name)
@@ -176,7 +179,8 @@ def parts_of(data: bytes, name: str) -> list[Part]:
         head, body = lines[start], lines[start:end]
         if body[-1].lines != len(body):
             raise UsageError(
-                f"{name} is incomplete: the count in its last line does not match its {len(body)} lines", _HINT
+                f"{name} is incomplete: it has {len(body)} lines, which does not match the line count in its last line",
+                _HINT,
             )
         if head.projects:
             require_id("name of a project", head.project)
@@ -186,7 +190,7 @@ def parts_of(data: bytes, name: str) -> list[Part]:
         parts.append(Part(head.project, head.projects > 0, newest, tasks, others))
     counts = {len(parts), len({part.project for part in parts}), *(lines[start].projects or 1 for start in starts)}
     if len(counts) > 1:
-        raise UsageError(f"{name} is not complete, or is joined from several backups", _HINT)
+        raise UsageError(f"{name} is not complete, or is a concatenation of several backups", _HINT)
     return parts
 
 
@@ -197,13 +201,13 @@ def loss(old: bytes, new: Sequence[Part]) -> str:
     except UsageError:
         return "" if any(part.tasks or part.others for part in new) else "the new backup is empty"
     if any(part.tasks for part in before) and not any(part.tasks for part in new):
-        return "it has tasks, and the new backup has none"
+        return "the file has tasks, and the new backup has none"
     for part in (part for part in before if part.tasks or part.others):
         same = [each for each in new if part.project in ("", each.project)]
         if not same:
-            return f"it has the project {part.project}, and the new backup does not"
+            return f"the file has the project {part.project}, and the new backup does not"
         if not any(each.newest >= part.newest and (each.newest or each.others) for each in same):
-            return "it has data that this service never had"
+            return "the file has data that this service never had"
     return ""
 
 
@@ -235,10 +239,10 @@ def _tasks(lines: Sequence[_Line], name: str) -> list[tuple[Card, _Line]]:
     tasks = [(decode(f"a task of {name}", line.task, Card), line) for line in lines if line.task is not None]
     numbers = {card.id: card.number for card, _ in tasks}
     if len({*numbers.values()}) < len(tasks) or min(numbers.values(), default=1) < 1:
-        raise UsageError(f"two tasks of {name} have the same id or number", _HINT)
+        raise UsageError(f"two tasks in {name} have the same id or number", _HINT)
     by_id = {card.id: (card, line) for card, line in tasks}
     graph = {card.id: () if card.state == "completed" else card.after for card, _ in tasks}
     try:
         return [by_id[task] for task in TopologicalSorter(graph).static_order() if task in by_id]
     except CycleError as error:
-        raise UsageError(f"the tasks {', '.join(error.args[1][1:])} of {name} have a dependency cycle", _HINT) from None
+        raise UsageError(f"the tasks {', '.join(error.args[1][1:])} in {name} form a dependency cycle", _HINT) from None

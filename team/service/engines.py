@@ -61,7 +61,8 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
         parts = parse(member)
         if parts.scheme != "coordinator":
             raise UsageError(
-                f"{without_secret(member)!r} is not a coordinator's address", "write what its `serve` printed"
+                f"{without_secret(member)!r} is not a coordinator's address",
+                "use the coordinator:// address that `kingslayer team serve` printed",
             )
         flags |= {"join": next(iter(_found(parts.nodes))), "address": own}
     else:
@@ -108,9 +109,12 @@ def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
             tried = f"{files['cert']} and {files['key']} are not a PEM certificate and its key"
             context.load_cert_chain(files["cert"], files["key"], password="")
     except ssl.SSLError as error:
-        raise UsageError(tried, "the TLS key must not be protected by a password") from error
+        raise UsageError(tried, "give files in PEM format; the TLS key must not be protected by a password") from error
     except OSError as error:
-        raise UsageError(f"cannot read {error.filename}: {error.strerror}", "is its path right?") from error
+        raise UsageError(
+            f"cannot read {error.filename}: {error.strerror}",
+            "check the paths after ca=, cert= and key= in the service's address",
+        ) from error
     return found
 
 
@@ -149,5 +153,5 @@ def _found(nodes: Sequence[str]) -> dict[str, str]:
         except (OSError, UnicodeError) as error:
             problem = f"the host {host!r} is unknown: {error}"
     if not found:
-        raise UsageError(problem, "is its name right?")
+        raise UsageError(problem, "check the host name in the service's address")
     return found

@@ -43,7 +43,7 @@ class Health(msgspec.Struct, frozen=True):
     def summary(self) -> str:
         """One line for people."""
         down = [f"node {member.id} ({member.name}) is down" for member in self.members if not member.healthy]
-        lacking = [] if self.leader else ["none leads yet" if self.has_majority else "there is no majority"]
+        lacking = [] if self.leader else ["there is no leader yet" if self.has_majority else "there is no majority"]
         return "; ".join([f"{self.healthy_count} of {self.member_count} nodes up", *down, *lacking])
 
     @property
@@ -51,7 +51,7 @@ class Health(msgspec.Struct, frozen=True):
         """What to do without a majority."""
         if self.refusal:
             return (
-                f"{self.refusal}. So that node is running. If it went on without this one, "
+                f"{self.refusal}. That node is running, but refuses requests. If it was restarted with --alone, "
                 "delete this node's folder, and add it again with `kingslayer team serve --join`"
             )
         return "start the nodes that are down. If they are lost for good, see `kingslayer team serve --alone`"
@@ -94,14 +94,19 @@ class Nodes:
     async def remove(self, node: str) -> None:
         """Remove a node for good; see Team.remove_node."""
         if self._any is None or not self._where.startswith("coordinator"):
-            raise UsageError("only the nodes of a coordinator can be removed here", "use `etcdctl member remove`")
+            raise UsageError(
+                "this command can remove nodes only from a service that `kingslayer team serve` runs",
+                "for etcd, use `etcdctl member remove`",
+            )
         health = await self.health()
         member = next((each for each in health.members if node in (str(each.id), each.name)), None)
         if member is None:
-            raise UsageError(f"there is no node {node!r}", "`kingslayer team health` lists all")
+            raise UsageError(f"the team's service has no node {node!r}", "`kingslayer team health` lists all nodes")
         if 2 * (health.healthy_count - bool(member.healthy)) <= health.member_count - 1:
-            what = f"without node {member.id}, the nodes that are up would be no majority"
-            raise UsageError(what, "remove a node that is down, or add one first")
+            what = (
+                f"cannot remove node {member.id}: without it, the service would have no majority of nodes that are up"
+            )
+            raise UsageError(what, "remove a node that is down, or add another node first")
         await self._any.read("remove", member.id)  # ids are never used again, so it is harmless twice
 
     async def close(self) -> None:

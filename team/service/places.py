@@ -109,7 +109,10 @@ def address_of(on: str) -> str:
     if "://" not in on and (found := text_in(Path(on) / OWN_ADDRESS)):
         return found
     if on.startswith("/"):
-        raise UsageError(f"no service has run in {on}", "start one with `kingslayer team serve`, or name one with --on")
+        raise UsageError(
+            f"{on} is not the data folder of a team's service: no service has run there",
+            "start one with `kingslayer team serve`, or name one with --on",
+        )
     return parse(on).text
 
 
@@ -128,7 +131,9 @@ def default_folder() -> Path:
     try:
         return (Path(base) if base.startswith("/") else Path.home() / ".local/share") / "kingslayer/team"
     except RuntimeError as error:
-        raise ClusterError(f"no folder for the team's data: {error}", "name one with --data") from error
+        raise ClusterError(
+            f"cannot determine the default folder for the team's data: {error}", "name a folder with --data"
+        ) from error
 
 
 def address_file() -> Path:
@@ -201,7 +206,7 @@ def bind(on: str, project: str, *, is_guarded: bool = False) -> Binding:
     """
     repository = git_folder()
     if repository is None:
-        raise UsageError("this is not a git repository", "go to a folder of your repository")
+        raise UsageError("the current folder is not in a git repository", "run this command inside your git repository")
     old, on, project = binding(repository), on or os.environ.get(VARIABLE, ""), project or os.environ.get(PROJECT, "")
     if on:
         address = address_of(on)
@@ -223,8 +228,11 @@ def project_of_repository() -> str:
         UsageError: the clone is shallow, so it lacks the first commit, from which the name is made.
     """
     if git("rev-parse", "--is-shallow-repository") == "true":
-        hint = "name it: `kingslayer team init PROJECT`. `kingslayer team projects` lists those that have data"
-        raise UsageError("the project's name cannot be derived in a shallow clone", hint)
+        hint = "name the project with `kingslayer team init PROJECT`; `kingslayer team projects` lists existing ones"
+        raise UsageError(
+            "the project's name cannot be derived from the repository's first commit, because this is a shallow clone",
+            hint,
+        )
     repository = git_folder() or Path.cwd()
     place = git("remote", "get-url", "origin") or str(repository)
     name = re.split("[/:]", re.sub(r"/?\.git/?$|/$", "", place))[-1]

@@ -78,7 +78,8 @@ async def serve(
     _require_free(ip, port)
     if is_alone and (join or not (folder / DATA).exists()):
         raise UsageError(
-            f"--alone needs the data of a node in {folder}, and no --join", "name their folder with --data"
+            f"--alone needs the existing data of a node in {folder}, and cannot be combined with --join",
+            "give the data folder of the surviving node with --data, and leave out --join",
         )
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -107,7 +108,7 @@ async def serve(
         raise UsageError(what, "name another folder with --data") from error
     if not (folder / DATA).exists():
         (folder / MEMBER).unlink(missing_ok=True)  # it did not join
-    raise ClusterError(f"the node exited: {_last_line(folder / LOG)}", f"its log is {folder / LOG}")
+    raise ClusterError(f"the service's node exited: {_last_line(folder / LOG)}", f"its log is {folder / LOG}")
 
 
 def address_for_others() -> str:
@@ -198,7 +199,7 @@ def _require_unused(folder: Path) -> None:
         try:
             lock(opened, shared=True, wait=False)
         except BlockingIOError:
-            hint = "`kingslayer team` shows it. A second service needs --data and --port of its own"
+            hint = "`kingslayer team` shows its status. To start a second service, give it its own --data and --port"
             raise UsageError(f"a service is already running with the data in {folder}", hint) from None
         finally:
             os.close(opened)
@@ -211,9 +212,12 @@ def _require_free(ip: str, port: int) -> None:
             try:
                 probe.bind((ip, each))
             except OSError as error:
-                hint = "does the service run already? `kingslayer team` shows it; --port takes another port"
+                hint = (
+                    "check with `kingslayer team` whether the service is already running, "
+                    "or choose another port with --port"
+                )
                 if error.errno == errno.EADDRNOTAVAIL:
-                    hint = "--address takes an address of this machine"
+                    hint = "give --address an IP address that belongs to this machine"
                 raise UsageError(f"cannot listen at {ip}:{each}: {error.strerror}", hint) from error
 
 
@@ -225,8 +229,8 @@ def _member(folder: Path, join: str) -> str:
     """
     path = folder / MEMBER
     if join and (folder / DATA).exists() and not path.exists():
-        what = f"{folder} has the data of a service that began on this machine"
-        raise UsageError(what, "delete this folder if nobody needs them, or name another one with --data")
+        what = f"cannot join another service: {folder} has the data of a service that was created on this machine"
+        raise UsageError(what, "delete that folder if nobody needs its data, or name another folder with --data")
     if join:
         write_private(path, parse(join).text)
     return path.read_text().strip() if path.exists() else ""

@@ -24,8 +24,8 @@ CLIENTS_MAX: Final = 16
 
 _REFUSALS: Final = {
     "secret": "the address needs the secret that `kingslayer team serve` has printed",
-    "authentication|user name|permission denied": "write etcd://USER:PASSWORD@HOST:PORT, of a user who may write there",
-    "TLS": "etcds://HOST:PORT?ca=FILE&cert=FILE&key=FILE names the certificates; is each file the right one?",
+    "authentication|user name|permission denied": "write etcd://USER:PASSWORD@HOST:PORT, for a user with write access",
+    "TLS": "check the certificate files in the address: etcds://HOST:PORT?ca=FILE&cert=FILE&key=FILE",
     "space exceeded": "compact and defragment etcd, and disarm its alarm",
 }
 """By a pattern in the error of a service that does answer, what to do."""
@@ -102,7 +102,7 @@ class Calls:
             except ConflictError:
                 end_s, conflicts = now_s() + PATIENCE_S, conflicts + 1
                 if conflicts >= CONFLICTS_MAX:
-                    raise self.unreachable(Definite("other agents were faster each time")) from None
+                    raise self.unreachable(Definite("every attempt conflicted with a write of another agent")) from None
                 await asyncio.sleep(min(PAUSE_S, 0.001 * conflicts**2))
             except OpError as error:
                 failures += 1
@@ -116,8 +116,10 @@ class Calls:
         """Return the error for a service that does not answer."""
         for pattern, hint in _REFUSALS.items():
             if re.search(pattern, error.error):
-                return UnreachableError(f"the team's service at {self._where} refuses: {error.error}", hint)
-        hint = "is it running? `kingslayer team serve` starts one; --on names another one"
+                return UnreachableError(f"the team's service at {self._where} refuses the request: {error.error}", hint)
+        hint = (
+            "check that the service is running. Start one with `kingslayer team serve`, or name another one with --on"
+        )
         return UnreachableError(f"the team's service at {self._where} does not answer: {error.error}", hint)
 
     async def _once(self, method: str, args: Sequence[Any], limit_s: float) -> Any:
@@ -156,7 +158,7 @@ class Calls:
                 raise
             if node is self._node:
                 await self.try_another_node()
-            raise _NotConnectedError(f"no connection: {str(error) or 'not in time'}") from None
+            raise _NotConnectedError(f"no connection: {str(error) or 'timed out'}") from None
         return facet
 
     async def _disconnect(self) -> None:

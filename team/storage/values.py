@@ -100,7 +100,11 @@ class Values:
             async for entry in self._store.entries("change/", _change_key(revision)):
                 value, revision = _value(entry.value), revision + 1
                 if value.revision != revision:
-                    raise ClusterError(f"this watch is more than {CHANGES_KEPT:,} changes behind", "start it again")
+                    raise ClusterError(
+                        f"the watch fell more than {CHANGES_KEPT:,} changes behind, "
+                        "and the service no longer has the changes that it missed",
+                        "start a new watch",
+                    )
                 if value.key.startswith(prefix) and revision > told.get(value.key, 0):
                     yield value
             await asyncio.sleep(POLL_S)
@@ -114,7 +118,8 @@ def require_key(key: str) -> None:
     """
     if not key or not key.isprintable() or len(key) > KEY_CHARS_MAX:
         raise UsageError(
-            f"{key[:KEY_CHARS_MAX]!r} is not a valid key", f"a key has 1 to {KEY_CHARS_MAX} characters, in one line"
+            f"{key[:KEY_CHARS_MAX]!r} is not a valid key",
+            f"use 1 to {KEY_CHARS_MAX} printable characters on a single line",
         )
 
 

@@ -34,12 +34,16 @@ def decode(name: str, value: Any, kind: type[T]) -> T:
     for part in (value, *value.values()) if isinstance(value, dict) and not _is_struct(kind) else (value,):
         version = part.get("version") if isinstance(part, dict) else None
         if type(version) is int and version > FORMAT:
-            what = f"{name} is newer than this kingslayer: it has format {version}, and this one reads format {FORMAT}"
+            what = (
+                f"{name} is newer than this kingslayer: it has format {version}, and this release reads format {FORMAT}"
+            )
             raise NewerError(what, "upgrade kingslayer on this machine")
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
-        raise UnreadableError(f"{name} is malformed: {error}", "did another program write it?") from None
+        raise UnreadableError(
+            f"{name} is malformed: {error}", "check whether a program other than kingslayer wrote it"
+        ) from None
 
 
 def encode(new: object, old: object = None, stored: Any = None) -> Any:

@@ -102,7 +102,10 @@ class Board:
         card = replace(card, created_s=self._cards.time_s())
         card.check()
         if card.id != NUMBERED and re.fullmatch("T-[0-9]+", card.id):
-            raise UsageError(f"ids such as {card.id} are reserved for generated ids", "choose another id, or none")
+            raise UsageError(
+                f"task ids such as {card.id} are reserved for the ids that kingslayer generates",
+                "choose another id, or leave it out to get a generated one",
+            )
         await self._fence(Transaction(self._store))  # before a number is used up
         if card.id != NUMBERED and await self._is_added(card, payload):
             return card.id
@@ -160,9 +163,12 @@ class Board:
         changes = ["text"] * (payload is not None) + [f"priority {priority}"] * (priority is not None)
         changes += [*(f"after {other}" for other in after), *(f"not after {other}" for other in drop_after)]
         if not changes:
-            raise UsageError(f"nothing to change in {name}", "give a new text, a priority or a dependency")
+            raise UsageError(
+                f"nothing to change in the task {name}: no edit was given",
+                "give a new text, a priority or a dependency",
+            )
         if both := {*after} & {*drop_after}:
-            raise UsageError(f"{min(both)} is both added and dropped as a dependency", "choose one")
+            raise UsageError(f"{min(both)} is both added and dropped as a dependency", "either add it or drop it")
         more = {} if payload is None else {f"task/{name}/payload": as_json("a task", payload, PAYLOAD_BYTES_MAX)}
         for other in after:
             await self._known(other)
@@ -253,8 +259,11 @@ class Board:
                 origins |= dict.fromkeys(new, origins[card.id])
                 level += new
         if name in origins:
-            hint = "the tasks of a cycle would never begin. Drop the other dependency first"
-            raise UsageError(f"{name} cannot wait for {origins[name]}: it would wait for itself", hint)
+            hint = "tasks in a dependency cycle would never start. Drop the other dependency first"
+            raise UsageError(
+                f"the task {name} cannot wait for {origins[name]}: through that dependency, it would wait for itself",
+                hint,
+            )
 
     async def _change(
         self, name: str, change: Callable[[Card, float], Card], more: Mapping[str, Any] = {}, fence: Fence | None = None
@@ -263,7 +272,10 @@ class Board:
 
         def changed(card: Card) -> Card:
             if card.is_mirror:
-                raise UsageError(f"an agent of kingslayer 0.1 has just taken {name}", "try again")
+                raise UsageError(
+                    f"the task {name} cannot be changed now: an agent that runs kingslayer 0.1 has just taken it",
+                    "try again",
+                )
             now_s = self._cards.time_s()
             return change(card.at(now_s, gone), now_s)
 
@@ -294,8 +306,10 @@ class Board:
             return False
         is_same = msgspec.json.encode(found.payload, order="sorted") == msgspec.json.encode(payload, order="sorted")
         if differences := ["the text"] * (not is_same) + found.card.differences(card):
-            what = f"another task has the id {card.id}: it differs in {', '.join(differences)}"
-            raise UsageError(what, f"`kingslayer team edit {card.id}` changes its text, priority and dependencies")
+            what = f"another task has the id {card.id}, and differs from the new task in {', '.join(differences)}"
+            raise UsageError(
+                what, f"choose another id, or change the existing task with `kingslayer team edit {card.id}`"
+            )
         return True
 
     async def _gone(self, cards: Collection[Card]) -> set[str]:

@@ -45,7 +45,7 @@ class NoTaskError(UsageError):
     """There is no task with this id."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"there is no task {name!r}", "`kingslayer team tasks` lists all")
+        super().__init__(f"there is no task {name!r}", "`kingslayer team tasks` lists all tasks")
 
 
 class Ticket(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -307,7 +307,8 @@ def _card(name: str, entry: Entry | None) -> Card:
     card = decode(f"the task {name}", entry.value, Card)
     if card.id != name or not 0 < card.lease_s < TIME_MAX_S:
         raise UnreadableError(
-            f"the task {name} is malformed: its id or lease is wrong", "did another program write it?"
+            f"the task {name} is malformed: its stored id or lease time is invalid",
+            "check whether a program other than kingslayer wrote it",
         )
     return card
 

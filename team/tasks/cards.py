@@ -145,11 +145,19 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         for what, time_s in ("a deadline", self.deadline_s), ("a timeout", self.timeout_s), ("a pause", self.pause_s):
             require_time(what, time_s)
         if abs(self.priority) > PRIORITY_MAX:
-            raise UsageError(f"a priority of {self.priority} is not valid", f"choose one up to {PRIORITY_MAX:,}")
+            raise UsageError(
+                f"a priority of {self.priority} is not valid",
+                f"choose a priority from -{PRIORITY_MAX:,} to {PRIORITY_MAX:,}",
+            )
         if not 1 <= self.tries <= TRIES_MAX:
-            raise UsageError(f"{self.tries} tries are out of range", f"choose 1 to {TRIES_MAX:,}")
+            raise UsageError(
+                f"a task cannot have {self.tries} tries", f"choose a number of tries from 1 to {TRIES_MAX:,}"
+            )
         if self.id in self.after:
-            raise UsageError(f"{self.id} cannot wait for itself", "tasks in a dependency cycle would never start")
+            raise UsageError(
+                f"the task {self.id} cannot wait for itself",
+                "remove the task from its own dependencies, or it would never start",
+            )
 
     def differences(self, other: Card) -> list[str]:
         """Return the options of `add` in which another card differs. A deadline counts from the time of adding."""
@@ -221,8 +229,8 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.state == "claimed" and claim:
             if claim.token == token:
                 return self
-            raise LostError(f"{claim.agent} has it now")
-        raise LostError("it is to be tried again" if self.state in OPEN else f"it is {self.state}")
+            raise LostError(f"{claim.agent} has the task now")
+        raise LostError("the task is back in the queue" if self.state in OPEN else f"the task is {self.state}")
 
     def ended(self, event: Event, pause_s: float | None = None, to: str = "") -> Card:
         """Return the card after its agent has ended the claim, in the way that the event says.
@@ -258,7 +266,10 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it has ended.
         """
         if self.state not in OPEN:
-            raise UsageError(f"{self.id} is already {self.state}", "`kingslayer team tasks` lists all")
+            raise UsageError(
+                f"the task {self.id} is already {self.state}",
+                "`kingslayer team tasks` lists all tasks with their states",
+            )
         return self._taken_away().after_event("cancelled", Event("cancelled", by, now_s))
 
     def completed_by_hand(self, by: str, now_s: float) -> Card:
@@ -268,7 +279,9 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it is completed already.
         """
         if self.state == "completed":
-            raise UsageError(f"{self.id} is already completed", f"`kingslayer team show {self.id}` shows its result")
+            raise UsageError(
+                f"the task {self.id} is already completed", f"`kingslayer team show {self.id}` shows its result"
+            )
         return self._taken_away().after_event("completed", Event("completed", by, now_s, "by hand"))
 
     def edited(self, event: Event, priority: int | None, after: Sequence[str], drop_after: Sequence[str]) -> Card:
@@ -278,10 +291,13 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it is claimed or completed, or the change is impossible.
         """
         if self.state in ("claimed", "completed"):
-            hint = "cancel it, edit it, and retry it" if self.state == "claimed" else "add a new task"
-            raise UsageError(f"{self.id} is {self.state}, so it cannot be edited", hint)
+            hint = "cancel the task first, then edit it and retry it" if self.state == "claimed" else "add a new task"
+            raise UsageError(f"the task {self.id} is {self.state}, so it cannot be edited", hint)
         if unknown := [name for name in drop_after if name not in self.after]:
-            raise UsageError(f"{self.id} does not wait for {unknown[0]}", f"`kingslayer team show {self.id}` shows it")
+            raise UsageError(
+                f"the task {self.id} does not wait for {unknown[0]}, so that dependency cannot be dropped",
+                f"`kingslayer team show {self.id}` shows its dependencies",
+            )
         card = replace(
             self.after_event("waiting" if self.state in OPEN else self.state, event),
             priority=self.priority if priority is None else priority,
@@ -299,8 +315,8 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             UsageError: it is waiting, ready or completed.
         """
         if self.state not in ("claimed", "failed", "cancelled"):
-            hint = "only a task that failed, was cancelled or is being done can be tried again"
-            raise UsageError(f"{self.id} is {self.state}", hint)
+            hint = "only a failed, cancelled or claimed task can be retried"
+            raise UsageError(f"the task {self.id} is {self.state}, so it cannot be retried", hint)
         card = self._taken_away().after_event("waiting" if self.after else "ready", Event("retried", by, now_s))
         deadline_s = self.deadline_s if self.deadline_s and self.deadline_s > now_s else None
         return replace(card, failures=0, silences=0, postponements=0, deadline_s=deadline_s)

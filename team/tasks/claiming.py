@@ -127,8 +127,11 @@ class Claimer:
         claim = card.claim
         if claim is None or claim.agent != self._me or claim.until_s is None:
             why = f"{claim.agent} has it" if claim and card.state == "claimed" else f"it is {card.state}"
-            hint = "use the same --as as with `claim`. `done --force` completes a task without a claim"
-            raise NotFreeError(f"{self._me} has not claimed {name}: {why}", hint)
+            hint = (
+                "pass the same agent name to --as that you used for `claim`. "
+                "`done --force` completes a task without a claim"
+            )
+            raise NotFreeError(f"{self._me} has not claimed the task {name}: {why}", hint)
         return ClaimedTask(card, payload, self._cards, self._keys, None)
 
     async def queue(self, *, is_claiming: bool = False) -> Queue:
@@ -245,7 +248,7 @@ class Claimer:
         affinity = {f"affinity/{ticket.affinity}": self._me} if ticket.affinity else {}
         card = await self._cards.change(ticket.id, claimed, affinity)
         if card.claim is None or card.claim.token != token:  # the outcome was unknown for long
-            raise NotFreeError(f"another agent has taken {ticket.id}")
+            raise NotFreeError(f"another agent has taken the task {ticket.id}")
         (payload,) = await self._store.get(f"task/{ticket.id}/payload")
         return ClaimedTask(card, payload and payload.value, self._cards, self._keys, key)
 
@@ -258,5 +261,6 @@ class Claimer:
             why = f"it waits for {card.waits_for}" if card.state == "waiting" else f"it is {card.state}"
         if why := why or Ticket.of(card).refusal(self._me, can):
             raise NotFreeError(
-                f"{self._me} cannot claim {card.id}: {why}", f"`kingslayer team show {card.id}` shows it"
+                f"{self._me} cannot claim the task {card.id}: {why}",
+                f"`kingslayer team show {card.id}` shows the task's state",
             )

@@ -180,7 +180,9 @@ class ClaimedTask:
             async with asyncio.timeout(GIVE_BACK_S):
                 await self._end("given back", text)
         except (UnreachableError, TimeoutError):
-            LOG.warning("%s: it could not be given back; others get it in %g s", self.id, self._card.lease_s)
+            LOG.warning(
+                "the task %s could not be given back; other agents can claim it in %g s", self.id, self._card.lease_s
+            )
 
     async def extend(self, for_s: float) -> bool:
         """Let a claim that no process renews last this long from now. Return False if the task is lost."""
@@ -261,7 +263,9 @@ class ClaimedTask:
                 if self._keys.now_s() >= end_s or not self._renewal:  # without renewals, the caller can come again
                     raise
                 if not is_repeated:
-                    LOG.warning("%s. %s is finished; trying again for up to an hour", error.message, self.id)
+                    LOG.warning(
+                        "%s. The work on %s is finished; trying to report it for up to an hour", error.message, self.id
+                    )
                 is_repeated = True
 
     async def _change(self, change: Callable[[Card], Card], more: Mapping[str, Any] = {}) -> Card:
@@ -274,7 +278,7 @@ class ClaimedTask:
         try:
             return await self._cards.change(self.id, lambda card: change(card.held(token, self._cards.time_s())), more)
         except NoTaskError:
-            raise LostError("the service does not know it any more") from None
+            raise LostError("the task no longer exists on the service") from None
         except UnreadableError as error:
             raise LostError(error.message) from None
 
@@ -307,7 +311,7 @@ class ClaimedTask:
                 is_cut_off = False
             except UnreachableError as error:
                 if not is_cut_off and self.is_open:
-                    LOG.warning("%s. Others can have %s when its lease has ended", error.message, self.id)
+                    LOG.warning("%s. Other agents can claim %s when its lease has ended", error.message, self.id)
                 is_cut_off = True
             except LostError as reason:
                 if self.is_open:  # otherwise this agent has just ended it

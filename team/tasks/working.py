@@ -102,7 +102,7 @@ class Worker:
                 try:
                     await task.settle(self._left.pop(task))
                 except UnreachableError as error:
-                    LOG.warning("%s. Others get %s when its lease has ended", error.message, task.id)
+                    LOG.warning("%s. Other agents can claim %s when its lease has ended", error.message, task.id)
 
         def start() -> None:
             self._settling.add(settling := asyncio.create_task(settle()))

@@ -183,8 +183,10 @@ class SimulatedBackend(MemoryBackend):
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):
-            hint = 'use another backend here. Only `kingslayer run` and run_workload(backend="simulated") simulate'
-            raise UsageError("simulated programs need a run of their own", hint)
+            hint = 'use another backend, or start the run with `kingslayer run` or run_workload(backend="simulated")'
+            raise UsageError(
+                "the simulated backend cannot be used in an ordinary event loop, because it needs virtual time", hint
+            )
         if IS_POSIX:  # Windows has no locks that tell killed runs from active ones
             leftovers.sweep_files()
         self._files = self._files or ActiveRun(self._run_id)

@@ -85,4 +85,6 @@ class Files:
         try:
             return msgspec.convert(self._folder.damage(how, [*patterns], share), Damaged)
         except Refused as error:
-            raise ClusterError(str(error), "damage other files, or at another time") from None
+            raise ClusterError(
+                str(error), "choose other files to damage, or inject the fault at another time"
+            ) from None

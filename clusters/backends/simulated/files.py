@@ -132,7 +132,7 @@ def _change_names(process: Process, real: Any, *args: Any, **options: Any) -> No
 def _require_alive(process: Process) -> None:
     """Refuse a killed process. Its `finally` blocks still run here, and must change no file."""
     if not process.is_alive:
-        raise ProcessLookupError("this process was killed")
+        raise ProcessLookupError("this simulated process was killed, so it cannot access files")
 
 
 def _require_own(process: Process, call: str, path: Any) -> None:

@@ -91,7 +91,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
 
     async def create_connection(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]
         if self.links is None:
-            raise OSError(errno.ENETUNREACH, f"{host}:{port}: there are no simulated machines")
+            raise OSError(errno.ENETUNREACH, f"cannot connect to {host}:{port}: this simulation has no network")
         return await tcp.connect(self, self.links, factory, host, int(port))
 
     async def create_server(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]

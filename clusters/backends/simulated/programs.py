@@ -47,7 +47,7 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
         name = str(Path(name, "__main__.py"))
     place = place_of(importlib.util.find_spec(name.partition(".")[0])) if is_module else Path(name)
     if place is None or not place.exists():
-        hint = "give the whole path of a file, or a module that kingslayer can import"
+        hint = "give the full path of a file, or a module that kingslayer can import"
         raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
     modules = None if name.startswith("kingslayer.") else OwnModules(place)
     try:

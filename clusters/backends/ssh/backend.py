@@ -48,7 +48,7 @@ class SshBackend(RemoteBackend):
     def probe(self) -> Unavailable | None:
         """Connect to every host, and find out what all of them can do."""
         if not self._hosts:
-            return Unavailable("no hosts are named", "name your machines with --hosts")
+            return Unavailable("no SSH hosts were given", "name your machines with --hosts")
         machines, errors = look_at(self._hosts)
         if errors:
             for machine in machines:
@@ -83,7 +83,7 @@ class SshBackend(RemoteBackend):
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         check_cluster(names, paths)
         if len(names) > len(self._machines):
-            message = f"{len(names)} nodes need as many hosts, and --hosts names {len(self._machines)}"
+            message = f"{len(names)} nodes need as many hosts, but --hosts names only {len(self._machines)}"
             raise UsageError(message, "use fewer --nodes, or name more hosts")
         machines = self._machines[: len(names)]
         addresses = [machine.ip for machine in machines]

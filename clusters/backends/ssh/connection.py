@@ -53,7 +53,7 @@ class Connection:
         """
         self._host = host
         if host.key and not Path(host.key).expanduser().is_file():
-            missing = f"{host.name}: there is no key {Path(host.key).expanduser()}"
+            missing = f"{host.name}: there is no key file for SSH at {Path(host.key).expanduser()}"
             raise ClusterError(missing, "correct `key` in the hosts file")
         socket = Path(f"/tmp/kingslayer-ssh-{secrets.token_hex(8)}")  # noqa: S108 (its path must be short)
         self._shared = ["ssh", "-F", os.devnull, "-S", str(socket), "-o", "ProxyCommand=false", "-T", "host"]
@@ -125,7 +125,7 @@ class RemoteProgram(LocalProgram):
         await super().close(timeout_s)
 
     def last_words(self) -> str:
-        return "it does not answer, so the connection may be cut" if self._is_cut else super().last_words()
+        return "the host does not answer, so the connection may be cut" if self._is_cut else super().last_words()
 
 
 def _end(master: subprocess.Popen[bytes], socket: Path, owner_pid: int) -> None:
@@ -174,14 +174,17 @@ def explained(host: Host, said: str) -> ClusterError:
     """Return an error that names the host and says what to do, for what `ssh` has said."""
     name, ssh = host.name, host.command()
     if "IDENTIFICATION HAS CHANGED" in said or "REVOKED HOST KEY" in said:
-        hint = f"somebody may be in between. `{ssh}` says what to do if the host was installed anew"
+        hint = (
+            "this may be a man-in-the-middle attack. "
+            f"If the host was reinstalled, run `{ssh}` and follow its instructions"
+        )
         return ClusterError(f"{name}: its host key has changed, or is revoked", hint)
     if "Host key verification failed" in said:
         return ClusterError(f"{name}: its host key is unknown", f"check and accept it once with `{ssh}`")
     if "Permission denied (" in said:
         hint = f"`{ssh}` must work without a password: install your key with ssh-copy-id, or load it with ssh-add"
-        return ClusterError(f"{name}: the login was refused", hint)
+        return ClusterError(f"{name}: the SSH login was refused", hint)
     if "timed out" in said:
-        return ClusterError(f"{name} does not answer", "check address, port and firewall")
+        return ClusterError(f"{name} does not answer over SSH", "check the host's address, port and firewall")
     reason = "; ".join(said.strip().splitlines()[-2:]).removeprefix("ssh: ")
     return ClusterError(f"{name}: no SSH connection: {reason}", f"check that `{ssh}` works")

@@ -103,7 +103,10 @@ def _read_file(path: Path) -> list[Host]:
         raise UsageError(f"{path}: {error}", HINT) from error
     for number, host in enumerate(hosts, 1):
         if not _is_name(host.name):
-            raise UsageError(f"{path}: host {number} has the name {host.name!r}", "give it one name or address")
+            raise UsageError(
+                f"{path}: host {number} has the invalid name {host.name!r}",
+                "set `name` to a single host name or IP address",
+            )
     return hosts
 
 

@@ -78,15 +78,21 @@ def abilities(name: str, output: str) -> Abilities:
     version = tuple(map(int, found.get("python", "").split()))
     if version < PYTHON_MIN:
         has = f"Python {'.'.join(map(str, version))}" if version else "no Python"
-        raise ClusterError(f"{name} has {has}", "install python3, version 3.9 or later")
+        raise ClusterError(f"the host {name} has {has}", "install python3, version 3.9 or later, on that host")
     for tool, package in (("unshare", "util-linux"), ("flock", "util-linux"), ("tar", "tar")):
         if tool not in found:
-            raise ClusterError(f"{name} has no {tool}", f"install the package {package}")
+            raise ClusterError(
+                f"the command {tool} is not installed on the host {name}", f"install the package {package} there"
+            )
     if int(found["disk"].split()[3]) < ROOM_KB_MIN:
-        raise ClusterError(f"{name}: the disk with /var/lib is full", f"free {ROOM_KB_MIN // 1000} MB")
+        raise ClusterError(
+            f"{name}: the disk with /var/lib is full", f"free at least {ROOM_KB_MIN // 1000} MB on that disk"
+        )
     rights = {"yes": "root", "sudo": "sudo"}.get(found.get("root", ""), "user")
     if rights == "user" and "namespaces" not in found:
-        raise ClusterError(f"{name}: {MISSING['root']}", "log in as root, or allow this user sudo without a password")
+        raise ClusterError(
+            f"{name}: the SSH user has {MISSING['root']}", "log in as root, or allow this user sudo without a password"
+        )
     usable = set(found) - ({"root"} if rights == "user" else set())
     lacks = {
         part: MISSING[missing]

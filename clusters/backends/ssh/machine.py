@@ -94,14 +94,20 @@ class Machine:
         if not paths:
             return {}
         if self.can.machine != os.uname().machine:
-            message = f"{self.name} is a machine of the type {self.can.machine}, and this one is {os.uname().machine}"
+            message = (
+                f"the host {self.name} has the CPU architecture {self.can.machine}, "
+                f"but the local machine has {os.uname().machine}"
+            )
             raise ClusterError(message, "run kingslayer on a machine with the same CPU architecture as the hosts")
         key = digest(paths)
         folder = f"{self.base}/systems/{key}"
         if self.connection.run(shlex.join(self.script('test -d "$1/systems/$2"', key)))[0]:
             code, output = self.connection.run(shlex.join(self.script(RECEIVE, key)), paths)
             if code:
-                raise ClusterError(f"{self.name}: the system cannot be installed: {output.strip()}", "free space there")
+                raise ClusterError(
+                    f"{self.name}: the system under test cannot be installed: {output.strip()}",
+                    "free space on that host's disk",
+                )
         return {str(path): f"{folder}/{number}" for number, path in enumerate(paths)}
 
     async def open(self, name: str, paths: Sequence[Path]) -> AgentConnection:
@@ -114,7 +120,7 @@ class Machine:
         except AgentGone as error:
             if BUSY not in error.message:
                 raise
-            raise ClusterError(f"{self.name}: {BUSY}", "wait until it has finished, or use other hosts") from None
+            raise ClusterError(f"{self.name}: {BUSY}", "wait until that run has finished, or use other hosts") from None
 
 
 def look_at(hosts: Sequence[Host]) -> tuple[list[Machine], list[ClusterError]]:
