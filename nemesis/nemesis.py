@@ -124,6 +124,10 @@ class Nemesis:
             tuple(replace(step, params=step.params | self._decided.get(step.fault, {})) for step in schedule.steps)
         )
 
+    def is_settled(self) -> bool:
+        """Say whether the cluster has recovered from the faults so far. Without statuses, it always seems so."""
+        return self._watcher is None or self._watcher.is_settled()
+
     async def heal_all(self) -> list[Exception]:
         """Heal every active fault, the latest first, and return the errors."""
         errors: list[Exception] = []

@@ -246,7 +246,7 @@ class Run:
             self.observer.phase(f"running {what}; operations per second, by outcome:")
             with self.stop.on_error():
                 main = subject.generator(self)
-                main = main if faults is None else nemesis(follow(subject.schedule), main)
+                main = main if faults is None else nemesis(follow(subject.schedule, faults.is_settled), main)
                 await drive.run(main, self.random, self.stop)
             if faults is not None and (heals := faults.active()):  # after an early stop
                 self.observer.phase("healing")

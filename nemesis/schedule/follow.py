@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -20,6 +20,9 @@ from kingslayer.nemesis.schedule.overlap import share_a_hold
 from kingslayer.options.config import Schedule, Step
 
 NEVER_S: Final = math.inf
+SETTLE_S_MAX: Final = 5.0
+"""An episode waits at most this long for a settled cluster. A broken one may never settle."""
+SETTLE_POLL_NS: Final = SECOND_NS // 20
 
 State = Literal["planned", "waiting", "came", "injecting", "active", "healing", "done"]
 
@@ -39,13 +42,15 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
     injection certainly did not happen.
 
     In episodes the order and the length of the faults matter. So a fault that begins late delays all later ones, and an
-    episode that could only begin after the planned end is left out.
+    episode that could only begin after the planned end is left out. An episode also waits until the cluster has
+    recovered from the one before, which `is_settled` tells.
     """
 
     schedule: Schedule
+    is_settled: Callable[[], bool] = lambda: True
 
     def start(self, random: Random) -> Source:
-        return _Source(self.schedule.steps)
+        return _Source(self.schedule.steps, self.is_settled)
 
 
 class _FaultProgress:
@@ -103,8 +108,8 @@ class _FaultProgress:
 
 
 class _Source(Source):
-    def __init__(self, steps: Sequence[Step]) -> None:
-        self._start_ns, self._episode = -1, 0
+    def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool]) -> None:
+        self._start_ns, self._episode, self._is_settled = -1, 0, is_settled
         self._end_s = max((step.stop_s for step in steps), default=0.0)
         self._faults: list[_FaultProgress] = []
         for step in sorted(steps, key=lambda step: step.start_s):
@@ -130,6 +135,8 @@ class _Source(Source):
         if context.time_ns < due_ns:
             return Wait(due_ns, early=True)
         now_s = (context.time_ns - self._start_ns) / SECOND_NS
+        if 0 < self._episode < fault.step.episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled():
+            return Wait(context.time_ns + SETTLE_POLL_NS)
         if fault.step.episode and fault.state == "planned" and not self._keep_pace(fault.step, now_s):
             return self.next(context)
         context.on_end.append(partial(_FaultProgress.ended, fault))

@@ -34,6 +34,8 @@ MOMENTS: Final[Mapping[str, str]] = {
 
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
+RECENT_S: Final = 1.0
+"""A node that serves has reported its status within this time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,8 @@ class MomentWatcher:
         self._nodes = nodes
         self._logs = logs
         self._last: dict[str, NodeStatus] = {}
+        self._heard_s: dict[str, float] = {}
+        self._has_led = False
         self._waiting: dict[asyncio.Future[Moment], str] = {}
         self._answered: dict[asyncio.Future[Moment], set[str]] = {}
         self._hurry = asyncio.Event()
@@ -82,6 +86,8 @@ class MomentWatcher:
     def report(self, node: str, status: NodeStatus) -> None:
         """Take a node's newest status."""
         before, self._last[node] = self._last.get(node), status
+        self._heard_s[node] = asyncio.get_running_loop().time()
+        self._has_led |= status.role == "leader"
         for found, moment in self._waiting.items():
             self._answered[found].add(node)
             if moment == SETTLED:
@@ -91,6 +97,12 @@ class MomentWatcher:
             if is_there and not found.done():
                 said = {"role": status.role, "term": status.term, "leader": status.leader}
                 found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
+
+    def is_settled(self) -> bool:
+        """Say whether every node that has ever answered still does, and one leads if any ever did."""
+        since_s = asyncio.get_running_loop().time() - RECENT_S
+        leads = any(each.role == "leader" for each in self._last.values())
+        return all(each >= since_s for each in self._heard_s.values()) and leads == self._has_led
 
     async def pause(self, seconds: float) -> None:
         """Sleep between two requests for a status; only FAST_POLL_S while a fault waits."""

@@ -9,6 +9,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.api.errors import Definite, FaultError
 from kingslayer.generator import nemesis as with_nemesis
@@ -54,6 +55,7 @@ def told(
     steps: Sequence[Step],
     lengths_s: dict[tuple[str, int], float] | None = None,
     ends: dict[tuple[str, int], Exception] | None = None,
+    settled_s: float = 0.0,
 ) -> list[tuple[str, int, float]]:
     """Follow a schedule; return by call its name, its fault, and when it began in seconds."""
     schedule = Schedule(tuple(steps))
@@ -62,7 +64,8 @@ def told(
         recorder = Recorder(folder / "history.jsonl", now_ns)
         client = Do(Took(lengths_s or {}, ends or {}))
         drive = Drive(recorder, ("n1",), lambda node: client, client, 1, 1.0, workers_needed(schedule))
-        await drive.run(with_nemesis(follow(schedule)), Random(1), asyncio.Event())
+        faults = follow(schedule, lambda: recorder.now_ns() >= settled_s * 1e9)
+        await drive.run(with_nemesis(faults), Random(1), asyncio.Event())
         recorder.close()
         return list(History.load(folder / "history.jsonl").events)
 
@@ -94,6 +97,14 @@ def test_what_is_slow_delays_only_what_would_meet_it(tmp_path: Path) -> None:
         ("inject", 1, 5),
         ("heal", 1, 5.01),
     ]
+
+
+@pytest.mark.parametrize(("settled_s", "starts_s"), [(0, [1, 4, 7, 10]), (5, [1, 5, 8]), (99, [1, 9])])
+def test_an_episode_waits_for_a_settled_cluster(tmp_path, settled_s, starts_s):
+    """It keeps its length, waits for five seconds at most, and is left out if the run is over by then."""
+    steps = [replace(step(at, "pause", 3 * at + 1, 3 * at + 2), episode=at + 1) for at in range(4)]
+    calls = [(f, at_s) for f, _, at_s in told(tmp_path, steps, settled_s=settled_s)]
+    assert calls == [each for at_s in starts_s for each in (("inject", at_s), ("heal", at_s + 1))]
 
 
 def test_an_aimed_fault_comes_at_its_moment(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import MomentWatcher, Nemesis
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MOMENTS, has_come
 from kingslayer.options.config import When
+from tests.virtual_time import run
 
 FOLLOWS = NodeStatus("follower", 3, "n1")
 LOST = NodeStatus("follower", 3, None)
@@ -84,6 +85,21 @@ def test_a_cluster_has_settled_when_all_have_answered_and_one_leads() -> None:
         assert ((await waiting).node, (await waiting).said["term"]) == ("n2", AGAIN.term)
 
     on_cluster(story)
+
+
+def test_a_cluster_is_unsettled_while_a_node_is_silent_or_none_leads():
+    """A system without statuses or without leaders is not waited for."""
+
+    async def story():
+        watcher, seen = MomentWatcher({}, ()), []
+        for statuses in ((), (LOST, LOST), (FOLLOWS, LEADS), (LOST, RUNS), (LEADS,), (FOLLOWS, AGAIN)):
+            await asyncio.sleep(2)
+            for node, status in zip(NAMES, statuses, strict=False):
+                watcher.report(node, status)
+            seen.append(watcher.is_settled())
+        return seen
+
+    assert run(story()) == [True, True, True, False, False, True]
 
 
 def test_the_fault_hits_whom_the_moment_was_seen_on() -> None:
