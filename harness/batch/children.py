@@ -32,16 +32,22 @@ def ending_with_us() -> Callable[[], None]:
     return partial(die_with, os.getpid(), signal.SIGTERM)
 
 
+def processor_s(pid: int) -> float:
+    """Return the CPU time of a process, with that of the children that it has reaped; 0 if that is not known."""
+    with suppress(OSError):
+        ticks = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[11:15]
+        return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+    return 0.0
+
+
 class _Timed(subprocess.Popen[bytes]):
-    """A process that notes its CPU time before it is reaped, with that of the children that it has reaped."""
+    """A process that notes its CPU time before it is reaped."""
 
     processor_s = 0.0
 
     def wait(self, timeout: float | None = None) -> int:
         if self.returncode is None:
-            with suppress(OSError):
-                ticks = Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b")")[2].split()[11:15]
-                self.processor_s = sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+            self.processor_s = processor_s(self.pid)
         return super().wait(timeout)
 
 

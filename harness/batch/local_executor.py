@@ -1,9 +1,10 @@
-"""Does the runs of a pool on this machine: simulated ones in warm processes, any other in a child of its own."""
+"""Does the runs of a pool on this machine: in warm processes where that is possible, else each in a child."""
 
 from __future__ import annotations
 
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
@@ -17,7 +18,7 @@ from kingslayer.harness.batch.children import Child
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import POLL_S
 from kingslayer.harness.batch.reruns import Rerun
-from kingslayer.harness.batch.warm import Warm
+from kingslayer.harness.batch.warm import Machines, Warm, machines_for
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.options.config import RunConfig
@@ -28,6 +29,8 @@ OUTER_FACTOR: Final = 10
 """A run may take OUTER_S, for downloads, the boot and the check, and this many times its time limit."""
 GRACE_S: Final = 60.0
 """How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
+IDLE_MAX: Final = 4
+"""This many clusters may wait for a run that fits their machines."""
 
 
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
@@ -45,13 +48,18 @@ class LocalExecutor:
         store: keeps the runs; None keeps nothing.
         jobs: number of runs at a time, or a function that returns the present number.
         shows_progress: children write their progress to stderr.
+        reuses: real runs share standing clusters. All must have the same system, version and backend, and a store.
     """
 
-    def __init__(self, store: Path | None, jobs: int | Callable[[], int], *, shows_progress: bool = False) -> None:
+    def __init__(
+        self, store: Path | None, jobs: int | Callable[[], int], *, shows_progress: bool = False, reuses: bool = False
+    ) -> None:
         self.is_stopped = False
         self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
         self._busy: set[subprocess.Popen[bytes]] = set()
+        self._reuses = reuses
         self._idle: list[Warm] = []
+        self._choosing = threading.Lock()
 
     def slots(self) -> int:
         """Return the number of jobs."""
@@ -64,13 +72,10 @@ class LocalExecutor:
         if (launch := kind_of(config).launch(config)) == "test":
             with closing(Rerun(config, self._store)) as rerun:
                 return self._await(config, rerun)
-        if launch == "command":
+        if launch == "command" and not self._reuses:
             with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
-        try:
-            warm = self._idle.pop()
-        except IndexError:
-            warm = Warm()
+        warm = self._warm(machines_for(config))
         warm.start(config, self._store)
         outcome = self._await(config, warm)
         if outcome.summary.verdict == "error":  # the user's code may have left threads or tasks in the process
@@ -78,6 +83,16 @@ class LocalExecutor:
         else:
             self._idle.append(warm)
         return outcome
+
+    def _warm(self, machines: Machines | None) -> Warm:
+        """Return an idle process with these machines. If none has them, one that has waited long replaces its own."""
+        with self._choosing:
+            fitting = [each for each in self._idle if each.machines == machines]
+            if not fitting and len(self._idle) < IDLE_MAX:
+                return Warm(machines)
+            self._idle.remove(warm := fitting[-1] if fitting else self._idle[0])
+        warm.machines = machines
+        return warm
 
     def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
         start_s, limit_s = time.monotonic(), OUTER_S + OUTER_FACTOR * config.time_limit_s

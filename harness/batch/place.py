@@ -20,15 +20,24 @@ class Place(NamedTuple):
     jobs: int
     scheduler: str = ""
 
-    def pool(self, store: Path | None, tell: Callable[[str], None], slots: Callable[[], int] | None = None) -> Pool:
-        """Return a pool that puts its runs into a store; None keeps nothing. On this machine, `slots` replaces `jobs`.
+    def pool(
+        self,
+        store: Path | None,
+        tell: Callable[[str], None],
+        slots: Callable[[], int] | None = None,
+        *,
+        reuses: bool = False,
+    ) -> Pool:
+        """Return a pool that puts its runs into a store; None keeps nothing.
+
+        On this machine, `slots` replaces `jobs`, and the runs may share clusters: see LocalExecutor.
 
         Raises:
             HarnessError: the scheduler cannot be used.
         """
         if self.scheduler:
             return Pool(DaskExecutor(store, self.scheduler, tell))
-        return Pool(LocalExecutor(store, slots or self.jobs))
+        return Pool(LocalExecutor(store, slots or self.jobs, reuses=reuses))
 
     @contextmanager
     def checking(self) -> Iterator[None]:

@@ -1,4 +1,7 @@
-"""A process that does one simulated run after another. Such a run is too short to start Python for it."""
+"""A process that does one run after another.
+
+A simulated run is too short to start Python for it. Real runs of one system share the machines of a standing cluster.
+"""
 
 from __future__ import annotations
 
@@ -18,30 +21,52 @@ from typing import Final, NoReturn
 
 from kingslayer.api.errors import UsageError, problem_of
 from kingslayer.clusters.processes.trees import die_with
+from kingslayer.harness.batch.children import processor_s
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.registry import is_simulated
+from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.verdict import Summary
+from kingslayer.nemesis import parts_for
+from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.processes import family
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 _CODE: Final = f"import sys; sys.path[:] = sys.argv[3:]; from {__name__} import serve; serve(*map(int, sys.argv[1:3]))"
+CLOSE_S: Final = 30.0
+
+Machines = tuple[int, frozenset[str]]
+
+
+def machines_for(config: RunConfig) -> Machines | None:
+    """Return how many machines a run of a cluster needs, and with which parts; None if it is simulated."""
+    return None if is_simulated(config) else (config.nodes, parts_for(families_of(plan_run(config)), lacks=()))
 
 
 class Warm:
     """The handle of such a process. The process finds the modules that this one finds, such as a user's system.
 
     It ends with the thread that made it, also after `kill -9`.
+
+    Args:
+        machines: what its last run needed, see `machines_for`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, machines: Machines | None = None) -> None:
+        self.machines = machines
         self._connection, theirs = Pipe()
         argv = [sys.executable, "-c", _CODE, str(theirs.fileno()), str(os.getpid()), *map(str, sys.path)]
         before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])  # or its imports could print a traceback
         try:
             with theirs:
                 self.process = subprocess.Popen(  # noqa: S603
-                    argv, stdout=subprocess.DEVNULL, pass_fds=[theirs.fileno()], start_new_session=True
+                    argv,
+                    stdout=subprocess.DEVNULL,
+                    stderr=machines and subprocess.DEVNULL,
+                    pass_fds=[theirs.fileno()],
+                    start_new_session=True,
                 )
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
@@ -61,26 +86,32 @@ class Warm:
         if not self._connection.poll(timeout_s):
             raise TimeoutError
         try:
-            summary, is_refused, processor_s = self._connection.recv()
+            summary, is_refused, cpu_s = self._connection.recv()
         except (EOFError, OSError):
             return Outcome.of_error(self._config, f"the process of the run ended with code {self.process.wait()}")
-        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(processor_s, 2))
+        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(cpu_s, 2))
 
     def close(self) -> None:
-        """End the process."""
-        with self.process, self._connection:
+        """End the process. It gets the time to remove its machines."""
+        with self.process:
+            self._connection.close()
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(CLOSE_S if self.machines else 0)
             self.process.kill()
 
 
 def serve(descriptor: int, parent_pid: int) -> None:
     """In the process: do runs for as long as somebody asks for them."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
-    scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
+    runs = _Runs()
 
     def end(*_: object) -> NoReturn:
-        signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # a parent that dies sends one for each of its threads
-        shutil.rmtree(scratch, ignore_errors=True)
-        os._exit(0)
+        for number in _SIGNALS:  # a parent that dies sends one for each of its threads
+            signal.signal(number, lambda *_: None)
+        try:
+            runs.close()
+        finally:
+            os._exit(0)
 
     for number in _SIGNALS:  # a run has handlers of its own. Around it, a KeyboardInterrupt could hang the event loop
         signal.signal(number, end)
@@ -88,20 +119,40 @@ def serve(descriptor: int, parent_pid: int) -> None:
     with suppress(EOFError, OSError, KeyboardInterrupt):
         die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
+        before_s = 0.0
         while True:
-            start_s = time.process_time()
-            config, store = connection.recv()
-            connection.send((*_run(config, store, scratch), time.process_time() - start_s))
+            summary, is_refused = runs.run(*connection.recv())
+            now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
+            connection.send((summary, is_refused, now_s - before_s))
+            before_s = now_s
     end()
 
 
-def _run(config: RunConfig, store: Path | None, scratch: Path) -> tuple[Summary, bool]:
-    """Return the summary of a run, and whether it was refused. Without a store, `scratch` has its files."""
-    try:
-        if store is None:
-            scratch.mkdir(0o700)
-        return session.run(config, store or scratch, Quiet(), has_report=store is not None).summary, False
-    except Exception as error:  # the replay line shows it in full
-        return Summary.of_problem(problem_of(error, with_hint=True), config.seed), isinstance(error, UsageError)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
+class _Runs:
+    """What the runs of the process share: a folder for the files that nobody wants, and the cluster of real runs."""
+
+    def __init__(self) -> None:
+        self._scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
+        self.cluster: StandingCluster | None = None
+
+    def run(self, config: RunConfig, store: Path | None) -> tuple[Summary, bool]:
+        """Return the summary of a run, and whether it was refused."""
+        try:
+            if store is None:
+                self._scratch.mkdir(0o700)
+            folder = store or self._scratch
+            if is_simulated(config):
+                return session.run(config, folder, Quiet(), has_report=store is not None).summary, False
+            if self.cluster is None:
+                self.cluster = StandingCluster(session.Session.open(config, Quiet()), config, folder, Quiet(), None)
+            return self.cluster.run(config, erases=True).summary, False
+        except Exception as error:  # the replay line shows it in full
+            return Summary.of_problem(problem_of(error, with_hint=True), config.seed), isinstance(error, UsageError)
+        finally:
+            shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def close(self) -> None:
+        """Remove the folder and the cluster."""
+        shutil.rmtree(self._scratch, ignore_errors=True)
+        if self.cluster:
+            self.cluster.close()

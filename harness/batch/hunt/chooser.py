@@ -114,6 +114,11 @@ class Chooser:
         self.families = self._families([name for name in hunt.faults if name not in named])
         self.scenarios = self._scenarios(named)
 
+    @property
+    def can_reuse(self) -> bool:
+        """Whether the runs can share standing clusters. Those have one version, and their machines are on this host."""
+        return bool(self._session and not (self._session.sandbox or self.base.hosts or self.base.upgrade_to))
+
     def _plain(self, config: RunConfig, workload: str) -> RunConfig:
         return replace(config, workload=workload, nemesis=())
 

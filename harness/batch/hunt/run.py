@@ -124,7 +124,7 @@ class _Hunting:
         is_free = can_look() and not (self._place.jobs or place.scheduler or is_simulated(chooser.base))
         room = Headroom(place.jobs) if is_free else None
         slots, stalled = (room.slots, room.stalled) if room else (None, None)
-        with place.pool(store, self._tell, slots) as pool:
+        with place.pool(store, self._tell, slots, reuses=chooser.can_reuse) as pool:
             progress.begin("hunting")
             for outcome in search(chooser, pool, journal, self._is_search_over, self._tell, stalled):
                 seen = sightings_of(outcome, self._known, with_published=True)

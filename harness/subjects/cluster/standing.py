@@ -20,9 +20,10 @@ from kingslayer.compat import forwarding
 from kingslayer.harness.places.sandbox import sandbox_of
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.signals.interrupt import alarms_end, all_end, may_block_s, stopped_by_signals
+from kingslayer.harness.signals.interrupt import alarms_end, all_end, certainly, may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.harness.subjects.cluster.session import run as run_alone
@@ -41,16 +42,17 @@ class StandingCluster:
         config: gives the number of machines, and the defaults of `boot` and `facet`.
         store: the folder that keeps the runs.
         observer: gets the messages about each run.
-        parts: the usual parts of the nodes, see parts.Parts. A run that needs more gets new machines.
+        parts: the usual parts of the nodes, see parts.Parts. A run that needs more gets new machines. With None, each
+            run has the parts that it would have alone.
     """
 
     def __init__(
-        self, session: Session, config: RunConfig, store: Path, observer: Observer, parts: frozenset[str]
+        self, session: Session, config: RunConfig, store: Path, observer: Observer, parts: frozenset[str] | None
     ) -> None:
         self._session = session
         self._config = session.fill(config)
         self._store = store
-        self._parts = self._usual_parts = parts
+        self._parts, self._usual_parts = parts or frozenset(), parts
         self._observer = observer
         self._runner = asyncio.Runner(loop_factory=lambda: session.backend.new_loop(config.seed or 0))
         self._closed = False
@@ -126,11 +128,12 @@ class StandingCluster:
                     with contextlib.suppress(asyncio.CancelledError, Exception):
                         self._runner.get_loop().run_until_complete(task)
 
-    def run(self, config: RunConfig) -> Result:
+    def run(self, config: RunConfig, *, erases: bool = False) -> Result:
         """Start the system without data and run a workload on it.
 
         Args:
-            config: of the run. Its system, number of nodes and backend must be those of this cluster.
+            config: of the run. Its system and backend must be those of this cluster.
+            erases: stop the servers and erase their data afterwards, so that the machines are idle.
 
         Raises:
             HarnessError: see Session.prepare and Run.execute.
@@ -139,18 +142,24 @@ class StandingCluster:
             return run_alone(config, self._store, self._observer)
         prepared = self._session.prepare(config, self._observer)
         config = prepared.config
-        self._equip(families_of(prepared.schedule))
-        self._renew(config, config.options)
+        allow_open_files(config)
+        parts = self._parts_for(families_of(prepared.schedule))
 
         async def whole() -> Result:
             stop = Stop()
             with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
-                return await Run(ClusterSubject(self._cluster, *prepared), self._store, self._observer, stop).execute()
+                await self._equip(config.node_names(), parts, stop)
+                self._renew(config, config.options)
+                subject = ClusterSubject(self._cluster, *prepared)
+                result = await Run(subject, self._store, self._observer, stop).execute()
+                if erases and not stop.is_set():
+                    await asyncio.gather(*(node.wipe() for node in self.nodes.values()), return_exceptions=True)
+                return result
 
         return self.wait(whole())
 
-    def _equip(self, families: Sequence[str]) -> None:
-        """Replace the machines unless they have the right parts for these faults. Further parts slow the servers.
+    def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
+        """Return the parts that the nodes get for these faults. Further parts would slow the servers.
 
         Raises:
             UsageError: a fault needs the files of another version.
@@ -159,13 +168,17 @@ class StandingCluster:
             if nemesis.FAMILIES[name].needs_next_version and name not in self._config.nemesis:
                 what = f"the machines of this session started without the version that {name} needs"
                 raise UsageError(what, f"add {name} to --cluster-nemesis")
-        parts = self._usual_parts
-        if not nemesis.parts_for(families) <= parts:
-            parts |= nemesis.parts_for(families, self.backend.lacks)
-        if parts != self._parts:
-            self.wait(self._cluster.down())
-            self._parts = parts
-            self.up()
+        if self._usual_parts is not None and nemesis.parts_for(families) <= self._usual_parts:
+            return self._usual_parts
+        return nemesis.parts_for(families, self.backend.lacks).union(self._usual_parts or ())
+
+    async def _equip(self, names: list[str], parts: frozenset[str], stop: Stop) -> None:
+        """Replace the machines unless they have these names and parts."""
+        if (names, parts) != ([*self.nodes], self._parts):
+            if self.nodes:
+                await certainly(self._cluster.down())
+            self._cluster.names, self._parts = names, parts
+            await unless(stop, self._cluster.up(self._session.paths, parts))
 
     def close(self) -> None:
         """Stop the system and remove the machines. A second call does nothing."""

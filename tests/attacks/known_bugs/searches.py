@@ -67,7 +67,7 @@ class Searches(NamedTuple):
                 chooser = Chooser(hunt, self.place)
                 if not self.place.scheduler:
                     asyncio.run(system_of(chooser.base).install())
-                with self._pool(store) as pool:
+                with self._pool(store, chooser.can_reuse) as pool:
                     for outcome in search(chooser, pool, journal, is_over):
                         print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
             runs = journal.outcomes
@@ -91,8 +91,8 @@ class Searches(NamedTuple):
             yield store, journal
 
     @contextmanager
-    def _pool(self, store):
-        with self.place.pool(store, print) as pool:
+    def _pool(self, store, reuses=False):
+        with self.place.pool(store, print, reuses=reuses) as pool:
             yield pool
             if pool.is_stopped:
                 raise KeyboardInterrupt
