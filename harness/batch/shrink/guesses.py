@@ -42,12 +42,15 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     alone, three = reader.episode(reader.beside(first)), reader.episode(reader.up_to(first, FAULTS_FEW))
     found = [alone, *on_all(alone), three]
     found += [reader.episode(reader.beside(each)) for each in others[:1]]
-    found += [cut_after(failed, wrong_s), longer(on_leader(alone)), briefly_quiet]
+    found += [cut_after(failed, wrong_s)]
+    if began.right_ns is not None:  # a loss may be noticed many faults later
+        found += reader.harshest(began.right_ns)
+    found += [longer(on_leader(alone)), briefly_quiet]
     for each in others:
         other = reader.episode(reader.beside(each))
         found += [other, *on_all(other), longer(on_leader(other))]
-    found += [reader.episode(reader.up_to(first, 2)), *on_all(three), reader.episode(reader.up_to(first, RECENT))]
-    return [*found, shortened(cut_after(failed, wrong_s))]
+    found += [reader.episode(reader.up_to(first, 2)), *on_all(three), *reader.harshest(0)]
+    return [*found, reader.episode(reader.up_to(first, RECENT)), shortened(cut_after(failed, wrong_s))]
 
 
 def cut_after(case: Case, wrong_s: float) -> Case:
@@ -81,6 +84,14 @@ class _Reader:
     def up_to(self, fault: FaultWindow, count: int) -> list[FaultWindow]:
         """Return a fault with those that began just before it."""
         return self.faults[: self.faults.index(fault) + 1][-count:]
+
+    def harshest(self, since_ns: int) -> list[Case]:
+        """Return a case for each family that came after a time: its first such fault, on all nodes if it can be."""
+        firsts: dict[str, FaultWindow] = {}
+        for each in self.faults:
+            if each.inject_ns >= since_ns:
+                firsts.setdefault(each.kind, each)
+        return [next(on_all(case), case) for case in (self.episode([each]) for each in firsts.values())]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
         """Return the case that repeats these faults."""

@@ -207,7 +207,8 @@ class Shrinker:
     def _changes(self) -> Iterator[Change]:
         best, seen = self.kept[-1], {*self.dropped}
         guesses = (each for each in self.tally(best).guesses[:FAULTS_FEW] if len(each.steps) <= len(best.steps))
-        episodes = (Change(f"with only {each}", each) for each in guesses if is_small(each))
+        hopeful = (each for each in guesses if self.tally(each).runs.hits or not self.tally(each).total)
+        episodes = (Change(f"with only {each}", each) for each in hopeful if is_small(each))
         for change in chain(episodes, smaller(best)):
             if change.words not in seen and self._trials.is_possible(change.case):
                 seen.add(change.words)

@@ -18,6 +18,7 @@ from kingslayer.harness.batch.night.identity import Identity
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.shrink import changes
 from kingslayer.harness.batch.shrink.cases import BOOT_S, Case, length_s
+from kingslayer.harness.batch.shrink.guesses import guesses
 from kingslayer.harness.batch.shrink.rates import Rate, decide
 from kingslayer.harness.batch.shrink.result import evidence, explanation, sized
 from kingslayer.harness.batch.shrink.run import read_failure, shrink
@@ -25,6 +26,7 @@ from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
 from kingslayer.harness.batch.shrink.trials import Goal, tally_of
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.leaders import statuses
+from kingslayer.history.onset import Onset
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, Step, When
@@ -68,9 +70,9 @@ class Dice:
             yield case, Tally(tries, Rate(len(hits[:1]), 1), came_later=bool(hits) and hits[0] > 1)
 
 
-def search(chance, guesses, seed=0, **dice):
+def search(chance, cases, seed=0, **dice):
     shrinker = Shrinker(Dice(chance, seed, **dice), lambda _: None)
-    shrinker.shrink(guesses)
+    shrinker.shrink(cases)
     return shrinker
 
 
@@ -226,6 +228,16 @@ def test_a_guess_aims_at_roles(tmp_path):
     first = read_failure(failed.folder.path, "", print).guesses[0]
     assert leader != "n1"
     assert [(each.kind, each.params["order"][0], length_s(each)) for each in first.steps] == [("partition", "n1", 4)]
+
+
+def test_a_loss_that_is_noticed_late_makes_each_family_in_between_a_guess(stored):
+    """Each comes early and on all nodes, although the nearest fault is of one family only."""
+    history, last = stored.history, stored.history.faults[-1]
+    failed = Case(replace(stored.record.config, nemesis=()), stored.record.schedule.steps)
+    early = guesses(failed, history, Onset(0, last.end_ns, None, (last,)))[:7]
+    alone = [case.name_of(case.steps[0]) for case in early if len(case.steps) == 1]
+    assert {"kill (all nodes)", "pause (all nodes)"} <= {*alone}
+    assert any(each.startswith("partition") for each in alone)
 
 
 def test_another_panic_is_a_miss(stored):
