@@ -14,6 +14,7 @@ from kingslayer.clusters.systems.consul.lock import ConsulLock
 from kingslayer.clusters.systems.consul.system import HTTP_PORT
 from kingslayer.harness.trial.relay import proxied
 from tests.contract.local_node import LocalNode, opened
+from tests.wording import gives
 
 
 @pytest.fixture
@@ -67,8 +68,9 @@ def test_a_lock_is_exclusive_and_its_tokens_grow(node: LocalNode, key: str) -> N
             with pytest.raises(Definite):
                 await second.try_acquire(key, 5.0)
             assert await first.extend(grant, 5.0)
-            with pytest.raises(Definite, match="time to live"):
+            with pytest.raises(Definite) as caught:
                 await first.extend(grant, 6.0)
+            assert gives(caught.value, "Consul", "live")
             waiting = asyncio.create_task(second.acquire(key, 5.0))
             assert await first.release(grant)
             after = await asyncio.wait_for(waiting, 5)

@@ -18,6 +18,7 @@ from kingslayer.clusters.systems.consul.system import HTTP_PORT
 from kingslayer.clusters.systems.shared.server import LOG
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
+from tests.wording import gives
 
 TTL_S = 0.6
 
@@ -50,8 +51,9 @@ def test_one_candidate_leads_and_terms_grow(node: LocalNode, key: str) -> None:
             assert await anext(told) == ElectionEvent("elected", leading)
             waiting = asyncio.create_task(second.campaign(key, "b", 5.0))
             assert (await asker.leader(key), await first.renew(key, leading)) == (leading, True)
-            with pytest.raises(Definite, match="not won"):
+            with pytest.raises(Definite) as caught:
                 await second.renew(key, leading)
+            assert gives(caught.value, key, "won")
             assert not waiting.done()
             assert await first.resign(key, leading)
             after = await asyncio.wait_for(waiting, 5)

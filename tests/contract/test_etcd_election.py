@@ -19,6 +19,7 @@ from kingslayer.harness.trial.lost_messages import Subject
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
 from tests.contract.test_etcd_lock import started
+from tests.wording import gives
 
 LONG_S = 60.0
 
@@ -131,8 +132,9 @@ def test_one_leads_after_the_other_in_growing_terms(node: LocalNode, key: str, v
             second = await asyncio.wait_for(waiting, 5)
             assert second.term > first.term
             assert await one.leader(key) == second
-            with pytest.raises(Definite, match="not won"):
+            with pytest.raises(Definite) as caught:
                 await one.renew(key, second)
+            assert gives(caught.value, key, "won")
 
     asyncio.run(main())
 

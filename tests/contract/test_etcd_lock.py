@@ -22,6 +22,7 @@ from kingslayer.harness.trial.lost_messages import Subject
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, booted
 from tests.direct import DIRECT
+from tests.wording import gives
 
 VARIETIES = ("native", "recipe")
 NOBODYS = Grant(key="warm", id={"lease": 1, "key": "warm"}, token=1)
@@ -176,8 +177,9 @@ def test_a_lock_is_one_holders_until_it_gives_it_back(node: LocalNode, key: str,
             assert second.token is not None
             assert first.token < second.token
             assert (await one.is_held(first), await two.is_held(second)) == (False, True)
-            with pytest.raises(Definite, match="no longer"):
+            with pytest.raises(Definite) as caught:
                 await two.extend(second, 61)
+            assert gives(caught.value, f"{second.ttl_s:g} s", "lease")
 
     asyncio.run(main())
 

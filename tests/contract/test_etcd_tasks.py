@@ -19,6 +19,7 @@ from kingslayer.harness.trial.lost_messages import Subject
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_etcd import ask, version
 from tests.contract.local_node import LocalNode
+from tests.wording import gives
 
 LONG_S = 60.0
 ODD = ("odd",)
@@ -206,19 +207,23 @@ def test_claims_keep_priorities_and_constraints(node: LocalNode) -> None:
                 await tasks.submit(task)
             await asyncio.sleep(0.002)
             assert [(await tasks.claim("w1", ["prio"])).task for _ in range(2)] == ["high", "low"]
-            with pytest.raises(Definite, match="no task"):
+            with pytest.raises(Definite) as caught:
                 await tasks.claim("w1", ["prio"])
+            assert gives(caught.value, "claim")
             highest = await tasks.claim("w2", ["prio"])
             assert highest.task == "highest"
-            with pytest.raises(Definite, match="w1 is excluded"):
+            with pytest.raises(Definite) as caught:
                 await tasks.offer(highest, "w1")
-            with pytest.raises(Definite, match="needs prio"):
+            assert gives(caught.value, "w1", "excluded")
+            with pytest.raises(Definite) as caught:
                 await tasks.steal(highest, "w3", ["gpu"])
+            assert gives(caught.value, "prio", "needs")
             assert await tasks.steal(highest, "w3", ["prio"]) == Claim("highest", "w3", 2)
             assert await tasks.status("late") == TaskStatus("failed")
             assert await tasks.status("nothing") is None
-            with pytest.raises(Definite, match=r"low .*exists"):
+            with pytest.raises(Definite) as caught:
                 await tasks.submit(Task("low"))
+            assert gives(caught.value, "low", "exists")
 
     asyncio.run(main())
 

@@ -14,6 +14,7 @@ from kingslayer.clusters.systems.nats.connection import Connection
 from kingslayer.clusters.systems.nats.names import CLIENT_PORT, STREAM
 from kingslayer.clusters.systems.nats.register import NatsRegister
 from tests.contract.local_node import LocalNode, opened
+from tests.wording import gives
 
 
 @pytest.fixture
@@ -47,8 +48,9 @@ def test_a_subject_that_nobody_takes_is_definite(node: LocalNode) -> None:
 
     async def main() -> None:
         connection = Connection(f"{node.ip}:{CLIENT_PORT}")
-        with pytest.raises(Definite, match="nobody subscribes"):
+        with pytest.raises(Definite) as caught:
             await connection.publish("$KV.other.key", b"1")
+        assert gives(caught.value, "subject")
         await connection.close()
 
     asyncio.run(main())
@@ -60,8 +62,9 @@ def test_opening_on_a_paused_server_ends_within_its_bound(node: LocalNode) -> No
     async def main() -> None:
         await node.signal(signal.SIGSTOP)
         try:
-            with pytest.raises(ConnectionError, match="in time"):
+            with pytest.raises(ConnectionError) as caught:
                 await NatsRegister(f"{node.ip}:{CLIENT_PORT}").open()
+            assert gives(caught.value, node.ip, "time")
         finally:
             await node.signal(signal.SIGCONT)
 
@@ -120,8 +123,9 @@ def test_a_value_comes_until_it_is_acknowledged(node: LocalNode) -> None:
     async def main() -> None:
         async with opened(Nats(), node, "queue") as (queue,), asyncio.timeout(60):
             await queue.enqueue(7)
-            with pytest.raises(Definite, match="nobody subscribes"):
+            with pytest.raises(Definite) as caught:
                 await queue.dequeue()
+            assert gives(caught.value, "subject")
             for _ in range(2):
                 while await queue.dequeue() != 7:
                     pass

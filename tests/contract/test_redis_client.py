@@ -20,6 +20,7 @@ from kingslayer.clusters.systems.redlock.lock import RedlockLock
 from kingslayer.harness.trial.relay import Proxy, proxied
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import DirectRedis
+from tests.wording import gives
 
 
 @pytest.fixture
@@ -125,14 +126,16 @@ def test_redlock_is_granted_by_a_majority(node: LocalNode, key: str) -> None:
             for proxy in servers.proxies[:2]:
                 proxy.lose(requests=True)
             grant = await first.try_acquire(key, 100.0)
-            with pytest.raises(Definite, match="0 of 5"):
+            with pytest.raises(Definite) as caught:
                 await second.try_acquire(key, 100.0)
+            assert gives(caught.value, 0, 5)
             assert await second.is_held(grant)
             assert await first.release(grant)
             assert not await second.is_held(grant)
             servers.proxies[2].lose(requests=True)
-            with pytest.raises(Indefinite, match=r"2 of 5 .* 3 "):
+            with pytest.raises(Indefinite) as caught:
                 await second.try_acquire(key, 100.0)
+            assert gives(caught.value, 2, 5, 3)
             for question in (first.release, first.extend):
                 with pytest.raises(Indefinite):
                     await (question(grant) if question == first.release else question(grant, 100.0))  # type: ignore[call-arg]
@@ -173,8 +176,9 @@ def test_where_sentinel_is_silent_nothing_is_sent(node: LocalNode, key: str) -> 
         register = RedisRegister("127.0.0.1:1")
         with pytest.raises(ConnectionError):
             await register.open()
-        with pytest.raises(Definite, match="no connection"):
+        with pytest.raises(Definite) as caught:
             await register.write(key, secrets.token_hex(2))
+        assert gives(caught.value, "connection")
         await register.close()
 
     asyncio.run(main())

@@ -326,7 +326,7 @@ def test_each_repository_finds_its_own_team(shell: Shell) -> None:
             f"cd {name}\n\nexec kingslayer team serve --address {ip} --port {port} --data ../{name}.d", f"{name}.log"
         )
         reached(partial(says, shell, f"{name}.log", "Ctrl-C ends it"))
-    assert "already running" in shell.run("serve", "--data", "a.d", "--port", "7430").err
+    assert gives(shell.run("serve", "--data", "a.d", "--port", "7430").err, "a.d", "already")
     run(".", "git init -q c")
     run("c", "kingslayer team init")
     assert [run(place, f"kingslayer team add {place}") for place in "abc"] == ["T-1\n"] * 3
@@ -344,7 +344,7 @@ def test_each_repository_finds_its_own_team(shell: Shell) -> None:
     assert "holds src" in refused
     (shell.folder / "gitconfig").write_text(f"[core]\nhooksPath = {shell.folder}/hooks\n")
     shell.environment["GIT_CONFIG_GLOBAL"] = str(shell.folder / "gitconfig")
-    assert "other repositories" in run("a", "! kingslayer team guard && true")
+    assert gives(run("a", "! kingslayer team guard && true"), "core.hooksPath")
 
 
 @pytest.mark.soak
@@ -385,7 +385,7 @@ def test_nodes_that_are_lost_for_good(team: Shell) -> None:
     reached(lambda: team.run("health").out.startswith("3 of 3 nodes up\n"))
     nodes[1].kill()
     reached(lambda: "2 of 3 nodes up; node 3 (" in team.run().out)
-    assert "no majority" in team.run("remove-node", "2").err
+    assert gives(team.run("remove-node", "2").err, 2, "majority")
     assert team.run("remove-node", "3").code == 0
     team.close()
     node = team.start("serve", "--data", "7410", output="without")
@@ -395,7 +395,7 @@ def test_nodes_that_are_lost_for_good(team: Shell) -> None:
     node.wait(PATIENCE_S)
     team.serve("--data", "7410", "--alone")
     assert team.run("export", "backup").code == 0
-    assert "already exists" in team.run("export", "backup").err
+    assert gives(team.run("export", "backup").err, "backup", "--force")
     assert team.run("export", "backup", "--force").code == 0
     assert team.run("import", "backup", "--project", "copy").out == "Imported 1 task\n"
     team.close()

@@ -22,6 +22,7 @@ from kingslayer.team.holds import guard
 from tests.contract.local_node import booted
 from tests.contract.shell import PATIENCE_S, reached
 from tests.source import ROOT
+from tests.wording import gives
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +144,7 @@ def test_an_agent_takes_part_through_mcp():
                 assert all(tool.description for tool in (await client.list_tools()).tools)
                 await call("add_task", text="first", id="a")
                 await call("add_task", text="second", id="b", after=["a"])
-                assert "not claimed" in await call("complete_task", id="a")
+                assert gives(await call("complete_task", id="a"), "a", "claim_task")
                 assert (await call("claim_task"))["payload"] == "first"
                 assert await call("complete_task", id="a", result="42") == {"id": "a", "state": "completed"}
                 assert (await call("claim_task"))["inputs"] == {"a": "42"}

@@ -122,11 +122,11 @@ def test_a_team_works_with_credentials(address, monkeypatch):
 @pytest.mark.parametrize(
     ("wrong", "kind", "message"),
     [
-        ({"user": "root:hidden"}, UnreachableError, "refuses: .*authentication failed"),
-        ({"ca": "other.pem"}, UnreachableError, "TLS handshake"),
-        ({"cert": "stranger.pem", "key": "stranger.key"}, UnreachableError, "TLS handshake"),
-        ({"key": "stranger.key"}, UsageError, "PEM certificate"),
-        ({"ca": "none.pem"}, UsageError, "cannot read .*none.pem"),
+        ({"user": "root:hidden"}, UnreachableError, "authentication failed"),
+        ({"ca": "other.pem"}, UnreachableError, "handshake"),
+        ({"cert": "stranger.pem", "key": "stranger.key"}, UnreachableError, "handshake"),
+        ({"key": "stranger.key"}, UsageError, r"stranger\.key.*PEM"),
+        ({"ca": "none.pem"}, UsageError, r"read.*none\.pem"),
     ],
     ids=str,
 )

@@ -218,7 +218,7 @@ def test_a_key_is_there_as_long_as_its_lease(served: Served, key: str) -> None:
             assert await facet.read(key) is None
             assert await facet.keep_alive(lease.id) is False
             assert await facet.revoke(lease.id) is False
-            with pytest.raises(Definite, match=r"lease (not found|has ended)"):
+            with pytest.raises(Definite, match=r"lease not found|\bended\b"):
                 await facet.attach(key, 2, lease.id)
 
     asyncio.run(main())

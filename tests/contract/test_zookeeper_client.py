@@ -16,6 +16,7 @@ from kingslayer.clusters.systems.zookeeper.register import ZooKeeperRegister
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, behind_proxy, zookeeper_arrivals
+from tests.wording import gives
 
 
 @pytest.fixture
@@ -87,8 +88,9 @@ def test_a_digest_is_of_one_transaction(node: LocalNode, key: str) -> None:
             second = await system.digest(node, None)
             assert await system.digest(node, first.at) == first
             assert (first.at != second.at, first.digest != second.digest) == (True, True)
-            with pytest.raises(OSError, match="no digest"):
+            with pytest.raises(OSError, match="7f00000080") as caught:
                 await system.digest(node, {"zxid": "7f00000080"})
+            assert gives(caught.value, node.name, "digest")
 
     asyncio.run(main())
 
@@ -99,8 +101,9 @@ def test_opening_on_a_paused_server_ends_within_its_bound(node: LocalNode) -> No
     async def main() -> None:
         await node.signal(signal.SIGSTOP)
         try:
-            with pytest.raises(ConnectionError, match="no session"):
+            with pytest.raises(ConnectionError) as caught:
                 await ZooKeeperRegister(f"{node.ip}:{CLIENT_PORT}").open()
+            assert gives(caught.value, node.ip, "session")
         finally:
             await node.signal(signal.SIGCONT)
 
@@ -116,7 +119,8 @@ def test_a_session_answers_in_order_and_ends(node: LocalNode, key: str) -> None:
         await asyncio.gather(session.ping(), session.ping(), session.call(Exists("/", None)))
         await session.end()
         session.abort()
-        with pytest.raises(Definite, match=r"nothing .*sent"):
+        with pytest.raises(Definite) as caught:
             await session.ping()
+        assert gives(caught.value, "sent")
 
     asyncio.run(main())

@@ -16,6 +16,7 @@ from kingslayer.clusters.systems.zookeeper.lock import ZooKeeperLock
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
+from tests.wording import gives
 
 TTL_S = 1.0
 
@@ -97,8 +98,9 @@ def test_a_grant_never_has_a_shorter_time_to_live_than_was_asked_for(node: Local
 
     async def main() -> None:
         async with opened(node) as (lock, other):
-            with pytest.raises(Definite, match=r"session .*live"):
+            with pytest.raises(Definite) as caught:
                 await lock.try_acquire(key, 7200.0)
+            assert gives(caught.value, "7200 s", "session")
             assert (await other.try_acquire(key, 12.0)).ttl_s == 12.0
             assert (await other.try_acquire(f"{key} brief", 0.1)).ttl_s == 1.0
 
@@ -138,8 +140,9 @@ def test_one_candidate_leads_and_terms_grow(node: LocalNode, key: str) -> None:
             assert (await anext(told)).leadership == leading == await second.leader(key)
             waiting = asyncio.create_task(second.campaign(key, "b", 5.0))
             assert await first.renew(key, leading)
-            with pytest.raises(Definite, match="not won"):
+            with pytest.raises(Definite) as caught:
                 await second.renew(key, leading)
+            assert gives(caught.value, key, "won")
             assert await first.resign(key, leading)
             after = await asyncio.wait_for(waiting, 5)
             assert (after.id, after.term > leading.term) == ("b", True)

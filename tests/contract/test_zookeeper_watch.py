@@ -22,6 +22,7 @@ from kingslayer.harness.trial import lost_messages
 from kingslayer.harness.trial.lost_messages import Subject
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
+from tests.wording import gives
 
 PATIENCE_S = 10.0
 
@@ -142,8 +143,9 @@ def test_a_watch_ends_with_its_connection(node: LocalNode, key: str) -> None:
         async with opened(node) as (writer,):
             watching = await begun(watcher, f"{key}/", writer)
             await proxy.cut()
-            with pytest.raises(Definite, match=r"lost .*connection"):
+            with pytest.raises(Definite) as caught:
                 await take(watching, 1)
+            assert gives(caught.value, "lost")
             assert await watcher.cancel() == []
             await take(await begun(watcher, f"{key}/", writer), 0)
             await node.signal(signal.SIGSTOP)

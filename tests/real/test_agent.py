@@ -18,6 +18,7 @@ from kingslayer.clusters.backends.agent_connection import CLOSE_TIMEOUT_S, Agent
 from kingslayer.clusters.backends.remote_node import PIECE_BYTES, RemoteNode
 from tests.real.outside import as_root
 from tests.real.waiting import until
+from tests.wording import gives
 
 pytestmark = pytest.mark.netns
 Run = Callable[..., Any]
@@ -89,8 +90,9 @@ async def starts(_: Backend, nodes: Nodes) -> None:
     await node.start(["sh", "-c", "echo second; exec sleep 600"])
     await logged(node, b"second")
     assert await node.read("server.log") == f"first $HOME\n{node.folder}\nsecond\n".encode()
-    with pytest.raises(ClusterError, match="running already"):
+    with pytest.raises(ClusterError) as caught:
         await node.start(["sleep", "600"])
+    assert gives(caught.value, "already")
 
 
 def test_a_start_says_what_went_wrong_and_keeps_the_log(on_netns: Run) -> None:
@@ -124,8 +126,9 @@ async def commands(backend: Backend, nodes: Nodes) -> None:
     for _ in range(20):
         assert await node.state() == "dead"
     assert not slow.done()
-    with pytest.raises(ClusterError, match="in time"):
+    with pytest.raises(ClusterError) as caught:
         await slow
+    assert gives(caught.value, "time")
     assert await processes(node, "sleep 600") == []
     code, output = await node.run(["sh", "-c", "head -c 3000000 /dev/zero; echo end"])
     assert (code, len(output), output[-4:]) == (0, 1 << 20, "end\n")
@@ -159,15 +162,18 @@ def test_files_come_back_whole_or_by_their_end(on_netns: Run) -> None:
 
 async def refusals(_: Backend, nodes: Nodes) -> None:
     agent = nodes[0].agent
-    with pytest.raises(ClusterError, match="unknown command 'reboot'"):
+    with pytest.raises(ClusterError) as caught:
         await agent.call("reboot")
-    with pytest.raises(ClusterError, match=r"without .*'disk'"):
+    assert gives(caught.value, "'reboot'", "command")
+    with pytest.raises(ClusterError) as caught:
         await agent.call("disk.mend")
+    assert gives(caught.value, "'disk'", "without")
     with pytest.raises(ClusterError, match="unexpected keyword"):
         await agent.call("state", colour="red")
     for text in ("10.0.0.1 -j ACCEPT\n-F", "10.0.0.1/8", "::1", "n2", ""):
-        with pytest.raises(ClusterError, match="not an IPv4 address"):
+        with pytest.raises(ClusterError) as caught:
             await nodes[0].links.cut([text])
+        assert gives(caught.value, "IPv4")
     assert await nodes[0].links.dropped() == {}
 
 
@@ -181,7 +187,7 @@ async def full_disk(backend: Backend, nodes: Nodes) -> None:
     await as_root(backend, node, "mount", "-t", "tmpfs", "-o", "nr_inodes=1,mode=777", "tmpfs", node.folder)
     with pytest.raises(ClusterError, match="No space left") as raised:
         await node.start(["sleep", "600"])
-    assert "free space" in raised.value.hint
+    assert gives(raised.value.hint, "space")
 
 
 def test_a_full_disk_is_named_with_its_remedy(on_netns: Run) -> None:

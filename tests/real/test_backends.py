@@ -24,6 +24,7 @@ from kingslayer.clusters.backends.docker import DockerBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from tests.real.remains import containers, remains
 from tests.real.waiting import until, until_now
+from tests.wording import gives
 
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
@@ -152,10 +153,12 @@ def test_two_clusters_at_once_do_not_meet(on_backend: Run) -> None:
 
 def test_a_cluster_that_cannot_be_says_why(on_backend: Run, tmp_path: Path) -> None:
     """A path that does not exist, and a cluster without nodes, are refused before anything is created."""
-    with pytest.raises(ClusterError, match=r"missing .*exist"):
+    with pytest.raises(ClusterError) as caught:
         on_backend(nothing, paths=[tmp_path / "missing"])
-    with pytest.raises(UsageError, match="0 nodes"):
+    assert gives(caught.value, tmp_path / "missing", "exist")
+    with pytest.raises(UsageError) as caught:
         on_backend(nothing, nodes=0)
+    assert gives(caught.value, 0, "nodes")
 
 
 @pytest.mark.docker
@@ -269,15 +272,16 @@ def test_without_an_engine_docker_says_so_and_what_to_do(monkeypatch: pytest.Mon
         assert why is not None
         assert "no Docker" in why.reason
         assert "DOCKER_HOST" in why.remedy
-        with pytest.raises(ClusterError, match="no Docker"):
+        with pytest.raises(ClusterError) as caught:
             asyncio.run(backend.up(["n1"], []))
+        assert gives(caught.value, "Docker", "answers")
         with warnings.catch_warnings():  # the package docker does not close a socket that could not connect
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()
         patch.setenv("PATH", empty)
         why = backend.probe()
         assert why is not None
-        assert "not installed" in why.reason
+        assert gives(why.reason, "installed")
 
 
 ROOTLESS = """

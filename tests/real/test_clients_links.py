@@ -16,6 +16,7 @@ from kingslayer.nemesis import Nemesis
 from tests.real.outside import as_root
 from tests.real.servers import Servers
 from tests.real.waiting import until
+from tests.wording import gives
 
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, Any]] = {
@@ -99,8 +100,9 @@ async def odd_moments(backend: Backend, nodes: Sequence[RemoteNode]) -> None:
     assert await nemesis.invoke(Call("heal", 0, {"kind": "access"})) == {"kind": "access", "evidence": {}}
     value = {"kind": "access", "target": "one", "nodes": ["n1"]}
     await nemesis.invoke(Call("inject", 1, value | {"cut": True}))
-    with pytest.raises(Definite, match=r"fault 1 \(access\) .*active.* n1"):
+    with pytest.raises(Definite) as caught:
         await nemesis.invoke(Call("inject", 2, value | {"delay_ms": 20}))
+    assert gives(caught.value, "fault 1", "access", "n1", "active")
     other = value | {"nodes": ["n2"], "delay_ms": 20, "duplicate": 0.5, "direction": "to-clients"}
     await nemesis.invoke(Call("inject", 3, other))
     await nemesis.invoke(Call("heal", 3, {"kind": "access"}))

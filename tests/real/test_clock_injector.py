@@ -15,6 +15,7 @@ from kingslayer.clusters.agent.architectures import X86_64
 from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.vdso import Image
 from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near
+from tests.wording import gives
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
 Start = Callable[[list[str]], Server]
@@ -130,18 +131,22 @@ def test_without_zeros_the_section_headers_give_room(busy: Server) -> None:
     assert clock.restore() == ""
     assert kernels_bytes(busy.pid)
     assert near(busy.offset_ns(), 0)
-    with pytest.raises(Refused, match="has no room"):
+    with pytest.raises(Refused) as caught:
         Image(X86_64._replace(code=bytes(1 << 20)), own.original)
+    assert gives(caught.value, "vDSO", "room")
 
 
 def test_what_cannot_be_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Other processors, empty lists of steps, unknown clocks and impossible drifts are refused with a clear message."""
     clock = clock_of()
     for programme, clocks in (([], ["realtime"]), ([(1, 1, 0)], []), ([(1, 1, 0)], ["tai"])):
-        with pytest.raises(Refused, match=r"step.*realtime, monotonic"):
+        with pytest.raises(Refused) as caught:
             clock.do_skew(programme, clocks)
-    with pytest.raises(Refused, match="drift from"):
+        assert gives(caught.value, "realtime", "monotonic")
+    with pytest.raises(Refused) as caught:
         clock.do_skew([(1, 0, -1)], ["realtime"])
+    assert gives(caught.value, "drift")
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
-    with pytest.raises(Refused, match=r"x86_64.*node .*riscv64"):
+    with pytest.raises(Refused) as caught:
         clock.do_skew([(1, 1, 0)], ["realtime"])
+    assert gives(caught.value, "x86_64", "riscv64")

@@ -26,6 +26,7 @@ from tests.real.judged import COMMAND
 from tests.real.own_cache import environment
 from tests.real.remains import servers_on_host
 from tests.real.waiting import until, until_now
+from tests.wording import gives
 
 RUN = ("run", "coordinator", "--backend", "netns", "--nodes", "3", "--rate", "100")
 NAMES = ["n1", "n2", "n3"]
@@ -154,8 +155,9 @@ async def a_server_that_died_by_itself(cluster: Cluster, nemesis: Nemesis) -> No
 
     await until(dead, "n1 is dead")
     assert (await heal(nemesis, 0))["states"] == {"n1": "dead"}
-    with pytest.raises(FaultError, match=r"n1 .*dead before"):
+    with pytest.raises(FaultError) as caught:
         await inject(nemesis, 1, KILL_N1)
+    assert gives(caught.value, "n1", "dead")
     await heal(nemesis, 1)
 
 

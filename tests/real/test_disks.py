@@ -22,6 +22,7 @@ from tests.real.remains import containers, remains
 from tests.real.servers import started
 from tests.real.test_nemesis import whole
 from tests.real.waiting import until, until_now
+from tests.wording import gives
 
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
@@ -81,8 +82,9 @@ async def every_trouble(_: Backend, nodes: Nodes) -> None:
     for trouble, error in trials.items():
         await node.disk.fail(trouble)
         assert (await node.disk.test_write()).error == error
-        with pytest.raises(ClusterError, match=rf"another fault .*{trouble}"):
+        with pytest.raises(ClusterError) as caught:
             await node.disk.cut_power()
+        assert gives(caught.value, trouble, "another")
         await node.disk.mend()
         await node.disk.mend()
         assert (await node.disk.test_write()).error == ""
@@ -168,12 +170,14 @@ APPEND_SCRIPT = "f = open('wal/2.wal', 'r+b'); f.seek(1000); f.write(b'B' * 500)
 
 async def every_damage(_: Backend, nodes: Nodes) -> None:
     node, files = nodes[0], ["wal/*.wal"]
-    with pytest.raises(ClusterError, match="no file"):
+    with pytest.raises(ClusterError) as caught:
         await node.files.damage("flip", files, 0.5)
+    assert gives(caught.value, *files, "file")
     await node.run(["python3", "-c", FILES_SCRIPT])
     await node.start(["sleep", "600"])
-    with pytest.raises(ClusterError, match="the server is running"):
+    with pytest.raises(ClusterError) as caught:
         await node.files.damage("flip", files, 0.5)
+    assert gives(caught.value, "running")
     await node.wipe()
     await node.run(["python3", "-c", FILES_SCRIPT])
     flipped = await node.files.damage("flip", files, 1.0)
@@ -187,8 +191,9 @@ async def every_damage(_: Backend, nodes: Nodes) -> None:
     assert changed.sha256[0] != changed.sha256[1]
     assert await node.read("wal/2.wal") == data
     assert (await node.run(["ls", "wal"]))[1].split() == ["1.wal", "2.wal"]
-    with pytest.raises(ClusterError, match="no earlier copy"):
+    with pytest.raises(ClusterError) as caught:
         await node.files.damage("old", files, 0)
+    assert gives(caught.value, "copy")
     cut = await node.files.damage("truncate", files, 0.5)
     assert (cut.at, len(await node.read(cut.file))) == (500, 500)
 
@@ -200,8 +205,9 @@ def test_files_are_damaged_as_asked_for_and_read_back(on_backend: Run) -> None:
 
 async def plain_folders(_: Backend, nodes: Nodes) -> None:
     nemesis = Nemesis(await started(nodes))
-    with pytest.raises(UsageError, match=r"power.*n1 .*disk"):
+    with pytest.raises(UsageError) as caught:
         await nemesis.invoke(Call("inject", 0, {"kind": "power", "target": "one", "nodes": ["n1"]}))
+    assert gives(caught.value, "power", "n1", "disk")
     assert nemesis.active() == []
     assert await whole(nodes)
 

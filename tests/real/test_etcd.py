@@ -19,6 +19,7 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd import system as etcd_system
 from kingslayer.nemesis.measure import wait_states
 from tests.real.waiting import until
+from tests.wording import gives
 
 PATIENCE_S = 30.0
 
@@ -211,8 +212,9 @@ def test_a_paused_node_costs_bounded_time(on_etcd: Run) -> None:
 async def one_cannot_start(system: Etcd, nodes: Sequence[Node]) -> None:
     await nodes[1].run(["touch", f"{nodes[1].folder}/data"])  # a file where etcd wants its data's folder
     start = time.monotonic()
-    with pytest.raises(ClusterError, match=r"^n2: etcd .*not start.*ended") as caught:
+    with pytest.raises(ClusterError, match=r"^n2: ") as caught:
         await system.boot(nodes)
+    assert gives(caught.value, "etcd", "ended")
     assert "not a directory" in caught.value.hint
     assert time.monotonic() - start < etcd_system.STARTED_TIMEOUT_S, "a dead server is not waited for"
 
@@ -226,9 +228,9 @@ async def no_majority(_: Backend, nodes: Sequence[Node]) -> None:
     await nodes[0].links.cut([nodes[1].ip])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(etcd_system, "HEALTHY_TIMEOUT_S", 1.0)
-        expected = r"^n\d: etcd .*healthy.* 1 s .*running"
-        with pytest.raises(ClusterError, match=expected) as caught:
+        with pytest.raises(ClusterError, match=r"^n\d: ") as caught:
             await Etcd().boot(nodes)
+        assert gives(caught.value, "etcd", "1 s", "healthy", "running")
     assert '"level":' in caught.value.hint  # whatever it said last
 
 

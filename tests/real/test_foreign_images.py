@@ -20,6 +20,7 @@ from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.described.servers import Launch
 from tests.real.web_containers import IMAGE, ensure_image
 from tests.unit.clusters.described.described import NODES, described
+from tests.wording import gives
 
 pytestmark = pytest.mark.docker
 SHIPPED = "/usr/share/doc/busybox-static/copyright"
@@ -59,8 +60,9 @@ async def lives_in_its_image(backend: Backend, nodes: Sequence[Node], folder: Pa
     assert await said(node, root, "test -e /data || echo none") == ["none"]
     with pytest.raises(ClusterError, match=r"No such file.*missing"):
         await node.start(["missing"], root=root)
-    with pytest.raises(ClusterError, match=r"cannot be entered.*/not/there"):
+    with pytest.raises(ClusterError) as caught:
         await node.start(["busybox"], root=root._replace(mounts={"/x": "/not/there"}))
+    assert gives(caught.value, "/not/there", "image")
 
 
 def test_a_server_lives_in_its_image(on_backend: Callable[..., Any], busybox: Path, tmp_path: Path) -> None:
@@ -145,5 +147,6 @@ def test_a_power_failure_reaches_the_files_of_the_image(on_docker: Callable[...,
 @pytest.mark.parametrize("name", ["kingslayer-test-missing:1", "--help", "No Name"])
 def test_a_missing_image_is_named(name: str) -> None:
     """It is the user's mistake, and nothing is pulled."""
-    with pytest.raises(UsageError, match=f"has no image {name}"):
+    with pytest.raises(UsageError) as caught:
         unpack_image(name)
+    assert gives(caught.value, name, "image")

@@ -49,7 +49,7 @@ async def held_and_killed(_: Backend, nodes: Sequence[Node]) -> None:
     (node,) = nodes
     etcd, points = Etcd(), node.function_points
     await node.start(["sleep", "600"])
-    assert "Go program" in await refusal(node, "")
+    assert gives(await refusal(node, ""), "Go")
     await node.wipe()
     await etcd.install()
     await etcd.boot(nodes)

@@ -58,8 +58,9 @@ def test_a_broadcast_that_never_retries_loses_elements(maelstrom: Maelstrom) -> 
 
 def test_a_store_without_cas_does_not_pass(maelstrom: Maelstrom) -> None:
     """Also if it is asked only a few times."""
-    with pytest.raises(Inconclusive, match=r"None of \d\d? cas operations succeeded"):
+    with pytest.raises(Inconclusive, match=r"\b\d\d?\s+cas\b") as caught:
         maelstrom(*program("no_cas"), workload="lin-kv", nodes=1, rate=20)
+    assert caught.value.cause == "too-few-operations"
 
 
 def test_offsets_that_are_off_by_one_end_the_final_polls(maelstrom: Maelstrom, tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis, family
 from kingslayer.nemesis.grudge import SHAPES, grudge
 from tests.real.servers import Servers, started
+from tests.wording import gives
 
 Run = Callable[..., Any]
 
@@ -58,8 +59,9 @@ async def dead_servers(backend: Backend, nodes: Sequence[Node]) -> None:
     nemesis = Nemesis(Servers(nodes))
     order = [node.name for node in nodes]
     await nemesis.invoke(Call("inject", 0, {"kind": "partition", "shape": "halves", "order": order}))
-    with pytest.raises(FaultError, match=r"n2 .*dead before"):
+    with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("inject", 1, {"kind": "pause", "target": "one", "nodes": ["n2"]}))
+    assert gives(caught.value, "n2", "dead")
     assert await nemesis.heal_all() == []
     assert not any([await node.links.dropped() for node in nodes])
 

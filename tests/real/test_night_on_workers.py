@@ -10,6 +10,7 @@ import pytest
 
 from kingslayer.harness.batch.children import COMMAND
 from tests.real.dask_fleet import Fleet, fleet, local_scheduler
+from tests.wording import gives
 
 NIGHT = """[[runs]]
 systems = ["coordinator"]
@@ -65,7 +66,7 @@ def test_no_result_is_lost_with_a_worker_or_the_scheduler(tmp_path: Path) -> Non
         assert "on the workers: 2" in said
         assert len([*tmp_path.glob("store/coordinator-*/*/report.html")]) == 7
         code, said = night_with_kill(tmp_path, running, 0)
-    assert (code, "no longer reachable" in said, "Traceback" in said) == (4, True, False), said
+    assert (code, gives(said, "scheduler", "reachable"), "Traceback" in said) == (4, True, False), said
     again = subprocess.run(
         [*COMMAND, "campaign", "night.toml", "--jobs=2"], cwd=tmp_path, capture_output=True, text=True
     )

@@ -14,6 +14,7 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.real.servers import Servers
 from tests.real.waiting import until
+from tests.wording import gives
 
 Run = Callable[..., Any]
 OBEYS = """
@@ -218,13 +219,15 @@ async def odd_moments(backend: Backend, nodes: Sequence[Node]) -> None:
     servers = Obedient(nodes)
     nemesis = Nemesis(servers)
     value = {"kind": "process", "target": "one", "nodes": ["n1"], "action": "burst", "period_s": 0.1, "share": 0.9}
-    with pytest.raises(FaultError, match=r"n1 .*dead before"):
+    with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("inject", 0, value | {"action": "slow"}))
+    assert gives(caught.value, "n1", "dead")
     assert await nemesis.heal_all() == []
     assert await nodes[0].state() == "running"
     await nemesis.invoke(Call("inject", 1, value | {"share": 0.5}))
-    with pytest.raises(ClusterError, match=r"period .*at least"):
+    with pytest.raises(ClusterError) as caught:
         await nodes[0].cpu.throttle(0.001, 0.5)
+    assert gives(caught.value, "period")
     await nodes[0].signal(9)
 
     async def dead() -> bool:

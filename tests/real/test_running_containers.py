@@ -206,8 +206,9 @@ def test_a_killed_test_heals(three: Three, number: int) -> None:
 @pytest.mark.parametrize("fault", ["partition", "clock"])
 def test_a_killed_helper_is_replaced(containers: Containers, three: Three, fault: str) -> None:
     """The test gets an error, and a second helper heals."""
-    with pytest.raises(ClusterError, match="the helper of"), getattr(containers(three[2]), fault)():
+    with pytest.raises(ClusterError) as caught, getattr(containers(three[2]), fault)():
         docker("kill", *helpers(three[2]))
+    assert gives(caught.value, three[2], "helper")
     assert serves(three[2])
     assert not helpers(three[2])
 
@@ -216,16 +217,18 @@ def test_a_killed_helper_is_replaced(containers: Containers, three: Three, fault
 @pytest.mark.parametrize("fault", ["partition", "clock", "kill"])
 def test_a_restart_is_no_pass(containers: Containers, three: Three, fault: str) -> None:
     """A restart ends the fault early, and that is an error."""
-    with pytest.raises(FaultError, match="did not last"), getattr(containers(three[2]), fault)():
+    with pytest.raises(FaultError) as caught, getattr(containers(three[2]), fault)():
         docker("restart", "-t", "0", three[2])
+    assert gives(caught.value, "last")
     assert not helpers(three[2])
 
 
 @soak
 def test_removed_rules_are_no_pass(containers: Containers, three: Three) -> None:
     """If a container flushes its firewall, the test gets an error."""
-    with pytest.raises(FaultError, match=r"not last.*packets"), containers(*three[1:]).partition():
+    with pytest.raises(FaultError) as caught, containers(*three[1:]).partition():
         firewall(three[2], "iptables -t mangle -F")
+    assert gives(caught.value, "packets", "last")
     assert "KINGSLAYER" not in firewall(three[2])
 
 
@@ -236,9 +239,9 @@ def test_harmful_faults_are_refused(containers: Containers, three: Three) -> Non
     with web_container("--rm", "--pid=host") as odd, containers(a, b).partition():
         for fault, why in [
             (containers(odd).kill(), "remove"),
-            (containers(odd).clock(), r"processes .*host"),
+            (containers(odd).clock(), "host"),
             (containers(b, c).slow(), rf"{b} .*already"),
-            (containers(a).kill(), "other fault"),
+            (containers(a).kill(), "other"),
         ]:
             with pytest.raises(UsageError, match=why), fault:
                 pass

@@ -14,6 +14,7 @@ from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.real.servers import Servers
+from tests.wording import gives
 
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, float]] = {
@@ -56,8 +57,9 @@ async def twice_and_without_servers(backend: Backend, nodes: Sequence[Node]) -> 
     await nodes[0].start(["sleep", "600"])
     slow = {"kind": "packets", "shape": "all", "order": ["n1", "n2"], "delay_ms": 40}
     await nemesis.invoke(Call("inject", 1, slow))
-    with pytest.raises(Definite, match=r"fault 1 \(packets\) .*active.*links"):
+    with pytest.raises(Definite) as caught:
         await nemesis.invoke(Call("inject", 2, slow | {"delay_ms": 20, "duplicate": 0.5}))
+    assert gives(caught.value, "fault 1", "packets", "links", "active")
     await nodes[0].signal(signal.SIGKILL)
     await nodes[0].links.cut([nodes[1].ip])
     assert (await nodes[0].links.dropped()).keys() == {nodes[1].ip}
@@ -77,8 +79,9 @@ def test_shaped_packets_and_whatever_else_happens(on_backend: Run) -> None:
 async def impossible(backend: Backend, nodes: Sequence[RemoteNode]) -> None:
     """Ask for an effect that does not exist."""
     node = nodes[0]
-    with pytest.raises(ClusterError, match=r"effects .*delay_ms"):
+    with pytest.raises(ClusterError) as caught:
         await node.packets.shape({nodes[1].ip: {"speed": 1}})
+    assert gives(caught.value, "delay_ms", "effects")
     assert (await node.packets.shaped()).rules == 0
 
 

@@ -24,6 +24,7 @@ from tests.direct import DIRECT
 from tests.real.outside import as_root
 from tests.real.servers import Servers
 from tests.real.waiting import until
+from tests.wording import gives
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
 Run = Callable[..., Any]
@@ -96,7 +97,7 @@ async def every_shape(backend: Backend, nodes: Sequence[Node]) -> None:
         result = await nemesis.invoke(Call("inject", number, fault(**params)))
         (offset_ms,) = result["evidence"]["offsets_ms"].values()
         assert offset_ms if params["shape"] != "offset" else abs(offset_ms - params["offset_ms"]) < 1
-        assert ("CLOCK_MONOTONIC is skewed" in result.get("note", "")) == ("clocks" in params)
+        assert gives(result.get("note", ""), "CLOCK_MONOTONIC") == ("clocks" in params)
         await telling(nodes[0], 0)
         healed = await nemesis.invoke(Call("heal", number, {"kind": "clock"}))
         assert abs(healed["evidence"]["offsets_ms"]["n2"]) < 5
@@ -153,14 +154,16 @@ async def unverified(backend: Backend, nodes: Sequence[Node]) -> None:
     async def ignore(*args: object) -> None: ...
 
     node.clock.skew = ignore
-    with pytest.raises(FaultError, match=r"skew .*effect.*clock of n2"):
+    with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("inject", 0, fault(shape="offset", offset_ms=500)))
+    assert gives(caught.value, "n2", "skew", "effect")
     await nemesis.invoke(Call("heal", 0, {"kind": "clock"}))
     node.clock.skew = plain
     await nemesis.invoke(Call("inject", 1, fault(shape="offset", offset_ms=500)))
     await node.clock.restore()  # behind the nemesis's back
-    with pytest.raises(FaultError, match=r"skew .*lost .*process .* n2") as caught:
+    with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("heal", 1, {"kind": "clock"}))
+    assert gives(caught.value, "n2", "process", "lost")
     assert "CAP_SYS_PTRACE" in caught.value.hint
     await telling(node, 0)
     assert await all_intact(backend, node)
@@ -173,9 +176,10 @@ async def unverified(backend: Backend, nodes: Sequence[Node]) -> None:
     await until(dead, "killed")
     with (
         patch.object(clock, "DEAD_LOOKS", 10),  # 30 s otherwise, in which another fault's heal might start it
-        pytest.raises(FaultError, match=r"skew.* n2 .*dead"),
+        pytest.raises(FaultError) as caught,
     ):
         await nemesis.invoke(Call("inject", 2, fault(shape="offset", offset_ms=500)))
+    assert gives(caught.value, "n2", "skew", "dead")
     assert await nemesis.heal_all() == []
 
 

@@ -175,7 +175,7 @@ def test_nothing_stays_on_a_host(hosts: Hosts, how: str) -> None:
                 docker("exec", container, "iptables", "-I", *rule, "-j", "DROP")
             assert_empty(hosts)
             if cuts:
-                assert b"n1 (lab1): the agent ended: it does not answer" in harness.stdout.readline()
+                assert gives(harness.stdout.readline().decode(), "n1", "lab1", "answer")
         finally:
             harness.kill()
             for container, rule in cuts:

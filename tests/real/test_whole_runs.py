@@ -20,6 +20,7 @@ from tests.real.judged import COMMAND, judged, latest, scheduled
 from tests.real.own_cache import environment, run_below
 from tests.real.remains import containers, remains, servers_on_host
 from tests.real.waiting import until_now
+from tests.wording import gives
 
 RUN = ("run", "coordinator", "--nodes", "3", "--rate", "100", "--seed", "7")
 LASTING = {"kind": "pause", "start_s": 0.5, "stop_s": 170, "params": {"target": "one", "nodes": ["n1"]}}
@@ -135,7 +136,7 @@ def test_a_full_disk_ends_the_run_with_one_error(tmp_path: Path) -> None:
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit)),
     )
     assert done.returncode == 4, done.stderr
-    assert "cannot write" in done.stderr
+    assert gives(done.stderr, "File too large", "write")
     assert "Traceback" not in done.stderr
     summary = json.loads(kingslayer(tmp_path, "check", "store/latest", "--json").stdout)
     assert summary["verdict"] == "valid"

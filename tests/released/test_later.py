@@ -9,6 +9,7 @@ import pytest
 from kingslayer import HistoryError, UsageError, check
 from kingslayer.compat.format_version import FORMAT, is_later
 from tests.released.record import SMALL, kingslayer
+from tests.wording import gives
 
 RELEASED = Path(__file__).parent / "c82282b"
 NIGHT = "nights/night-20261226T041157.257"
@@ -62,8 +63,9 @@ def test_a_later_format_is_refused_as_newer(name, command):
     """The command says that the file is newer, and leaves it as it is."""
     edit(name, *(("", "format = 99\n") if name.endswith(".toml") else ("{", '{"format": 99,')))
     before = Path(name).read_bytes()
-    with pytest.raises(HistoryError, match=r"(?s)is newer than this kingslayer: it has format 99.*upgrade"):
+    with pytest.raises(HistoryError) as caught:
         kingslayer(command)
+    assert gives(caught.value, 99, "newer")
     assert Path(name).read_bytes() == before
 
 
@@ -75,7 +77,7 @@ def test_a_later_releases_run_is_judged_with_a_warning():
     assert ["99.0.0 wrote it" in text for text in warned] == [True]
 
 
-@pytest.mark.parametrize(("version", "said"), [("99.0.0", "newer than this kingslayer"), ("0.1.0", "^run/history")])
+@pytest.mark.parametrize(("version", "said"), [("99.0.0", "newer"), ("0.1.0", "^run/history")])
 def test_an_unknown_event_is_damage_only_in_an_earlier_release(version, said):
     """An event that cannot be read is blamed on the release if a later one wrote it."""
     edit("run/run.json", "0.1.0", version)

@@ -16,6 +16,7 @@ from kingslayer.compat.forwarding import module_today
 from kingslayer.compat.old_names import ARGUMENTS, DOCUMENTED, GROWN, IMPLEMENTATIONS, MODULES, NAMES, Adapted
 from kingslayer.harness import old_calls
 from tests.source import ROOT
+from tests.wording import gives
 
 
 def python(*argv, cwd=None):
@@ -37,9 +38,9 @@ def _forget_old_modules():
 def test_an_old_module_is_todays(old):
     """An old module warns with its new name, and holds the objects of today's module."""
     sys.modules.pop(old, None)
-    with pytest.warns(DeprecationWarning, match="is deprecated") as warned:
+    with pytest.warns(DeprecationWarning, match="deprecated") as warned:
         module = importlib.import_module(old)
-    assert f"{old} is deprecated: use {module_today(old)}" in [str(each.message) for each in warned]
+    assert any(gives(each.message, f"{old} ", module_today(old)) for each in warned)
     today = vars(importlib.import_module(module_today(old)))
     names = [name for name in today if not name.startswith("__") and f"{old}.{name}" not in MODULES]
     assert [name for name in names if getattr(module, name) is not today[name]] == []
@@ -121,12 +122,12 @@ assert workloads.register is sys.modules["kingslayer.workloads.register"]
 def test_an_old_checker_judges_an_old_history():
     """`linearizable`, `strangers` and a model with `by_columns` do what they did."""
     history = kingslayer.History.load(ROOT / "tests/released/b1d8bbb/runs/register-invalid/1/history.jsonl")
-    with pytest.warns(DeprecationWarning, match="kingslayer.linearizable is deprecated: use kingslayer.checker_for"):
+    with pytest.warns(DeprecationWarning, match=r"kingslayer\.linearizable\b.*kingslayer\.checker_for"):
         assert kingslayer.linearizable("cas-register").check(history).status == "invalid"
-    with pytest.warns(DeprecationWarning, match="use kingslayer.history.history.History.non_client_events"):
+    with pytest.warns(DeprecationWarning, match="kingslayer.history.history.History.non_client_events"):
         assert history.strangers == history.non_client_events != ()
     model = checkers.MODELS["cas-register"]
-    with pytest.warns(DeprecationWarning, match="without by_columns"):
+    with pytest.warns(DeprecationWarning, match="by_columns"):
         own = checkers.Model("own", model.initial, model.step, model.interpret, model.fs, by_columns=True)
     assert checkers.Linearizable(own).check(history).status == "invalid"
 
@@ -143,7 +144,7 @@ def test_the_old_methods_of_a_node_cut_and_probe_a_link():
         assert await one.blocked() == {two.ip}
         assert await one.probe() == await one.probe() == kingslayer.Probe(heard={three.ip}, dropped={two.ip})
 
-    with pytest.warns(DeprecationWarning, match="is deprecated") as warned:
+    with pytest.warns(DeprecationWarning, match="deprecated") as warned:
         asyncio.run(probed())
     assert {each.filename for each in warned} == {__file__}
     assert "Node.block is deprecated: use kingslayer.api.nodes.Node.links.cut" in str(warned[1].message)

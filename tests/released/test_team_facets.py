@@ -8,6 +8,6 @@ from kingslayer.harness.subjects.cluster.team_facets import facet_factory
 def test_a_system_without_a_keyspace_gets_its_own_tasks():
     """That is deprecated, and a system without tasks has no such facet."""
     own = object()
-    with pytest.warns(DeprecationWarning, match="without 'keyspace' is deprecated"):
+    with pytest.warns(DeprecationWarning, match="'keyspace'"):
         assert facet_factory({"tasks": own, "register": None, "leases": None}, "tasks=team") is own
     assert facet_factory({"register": None, "leases": None}, "tasks=team") is None

@@ -17,6 +17,7 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.run.store import RunFolder
 from tests.real.judged import Judged, judged
 from tests.real.web_containers import IMAGE, docker, ensure_image
+from tests.wording import gives
 
 SMALL = ("--nodes", "3", "--rate", "100", "--seed", "1")
 
@@ -64,8 +65,9 @@ def test_every_fault_works_on_an_image(tmp_path: Path, static_etcd: str) -> None
 def test_an_image_without_the_server_is_refused() -> None:
     """The message names the image and what it lacks."""
     ensure_image()
-    with pytest.raises(UsageError, match=rf"{IMAGE} .*no etcd"):
+    with pytest.raises(UsageError) as caught:
         Etcd("", {"image": IMAGE})
+    assert gives(caught.value, IMAGE, "etcd")
 
 
 @pytest.mark.docker

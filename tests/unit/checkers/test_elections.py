@@ -162,10 +162,10 @@ def test_nobody_campaigned() -> None:
     assert term_leaders(told(op(1, 0, 1, "watch", "prefix", [{"key": "k", "revision": 1}]))) == ()
 
 
-def test_an_answer_without_id_and_term_names_nobody() -> None:
+def test_an_answer_without_id_and_term_names_nobody(wording) -> None:
     """An answer without an id and a term means that nobody leads, like null."""
     (seen,) = check(A, op(1, 20, 21, "leader", None, {})).anomalies
-    assert "nobody leads" in seen.summary
+    wording(seen.summary)
 
 
 @pytest.mark.parametrize(

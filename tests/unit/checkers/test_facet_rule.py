@@ -16,9 +16,9 @@ def rule(kept: int, broken: int) -> FacetRule:
 
 
 @pytest.mark.parametrize(("kept", "broken"), [(0, 1), (TRUSTED - 1, 1), (50, 50)])
-def test_a_method_that_may_be_wrong_ends_the_check(kept: int, broken: int) -> None:
+def test_a_method_that_may_be_wrong_ends_the_check(kept: int, broken: int, wording) -> None:
     """The message tells how often it broke the rule."""
-    with pytest.raises(ContractError, match=f"{broken} of {kept + broken} times"):
+    with wording.raises(ContractError, broken, kept + broken):
         rule(kept, broken).check(History([], ""))
 
 

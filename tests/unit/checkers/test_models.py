@@ -181,9 +181,9 @@ def test_every_model_has_its_checker(name: str) -> None:
     assert checker.check(_one_by_one()).status == ("unknown" if name in ("bank", "kafka", *CONVERGENT) else "valid")
 
 
-def test_a_semaphore_has_permits() -> None:
+def test_a_semaphore_has_permits(wording) -> None:
     """A semaphore without permits is an error."""
-    with pytest.raises(UsageError, match="0 permits"):
+    with wording.raises(UsageError, 0):
         checker_for("semaphore:0")
 
 

@@ -20,6 +20,7 @@ from tests import kernel_forms
 from tests.unit.checkers.growth import assert_linear
 from tests.unit.checkers.histories import NEVER, Did, fault
 from tests.unit.checkers.watch_oracle import history, is_explained, scaled, small, untold
+from tests.wording import gives
 
 
 def put(revision: int | None, key: str, value: int, begin: int, end: float) -> Did:
@@ -293,7 +294,7 @@ def test_watches_without_values_get_the_oracles_verdict(seed: int) -> None:
         verdict = verdict_of(items)
         statuses.append(verdict.status)
         answers = [item.answer["changes"] for item in items if item.f == "watch" and item.kind == "ok"]
-        assert any("not compared" in reason for reason in verdict.reasons) == any(
+        assert any(gives(reason, "compared") for reason in verdict.reasons) == any(
             len(change) == 2 for changes in answers for change in changes
         )
     assert min(statuses.count("valid"), statuses.count("invalid")) > 100

@@ -14,6 +14,7 @@ import pytest
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends import agent_connection
 from kingslayer.clusters.backends.agent_connection import AgentConnection, AgentGone
+from tests.wording import gives
 
 HELLO = "echo '{\"hello\": {}}'; "
 
@@ -74,8 +75,9 @@ def test_the_end_of_an_agent_is_noticed_at_once() -> None:
         await asyncio.sleep(0)
         other.cancel()
         os.kill(agent.program.pid, signal.SIGKILL)
-        with pytest.raises(AgentGone, match=r"n1: .* ended"):
+        with pytest.raises(AgentGone) as caught:
             await waiting
+        assert gives(caught.value, "n1", "ended")
         await agent.close()
 
     asyncio.run(main())

@@ -66,7 +66,7 @@ def test_what_docker_says_becomes_reason_and_remedy(said: str, facts, wording) -
 def test_what_a_cluster_needs_is_checked_first(tmp_path: Path, wording) -> None:
     """Too many nodes, a missing path and a relative path are refused with the reason."""
     check_cluster(["n1"], [tmp_path])
-    with pytest.raises(UsageError, match="201 nodes"):
+    with wording.raises(UsageError, 201):
         check_cluster([str(number) for number in range(201)], [])
     for path in (tmp_path / "missing", Path("relative")):
         with wording.raises(ClusterError, path):

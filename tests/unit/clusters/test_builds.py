@@ -18,6 +18,7 @@ from kingslayer.clusters.packages.binaries import copy_binary
 from kingslayer.clusters.systems.shared import builds
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.registry import system_of
+from tests.wording import gives
 
 needs_compiler = pytest.mark.skipif(shutil.which("cc") is None, reason="there is no C compiler")
 
@@ -142,8 +143,9 @@ def test_a_binary_is_copied_with_its_libraries() -> None:
     subprocess.run(["cc", "-o", "server", "main.c", "-L.", "-lanswer", "-Wl,-rpath,$ORIGIN"], check=True)
     copy = copy_binary(Path("server"))
     os.remove("libanswer.so")
-    with pytest.raises(UsageError, match=r"server needs libanswer\.so"):
+    with pytest.raises(UsageError) as caught:
         copy_binary(Path("server"))
+    assert gives(caught.value, "server", "libanswer.so")
     os.remove("server")
     assert subprocess.run(copy.command, check=False).returncode == 42
     assert all(word.startswith((str(copy.paths[0]), "--")) for word in copy.command)

@@ -156,12 +156,12 @@ def test_processes_at_once_fetch_once_and_agree(tmp_path: Path) -> None:
     assert (tmp_path / "count").read_text() == "fetched\n"
 
 
-def test_a_missing_file_is_named_with_the_way_out(tmp_path: Path) -> None:
+def test_a_missing_file_is_named_with_the_way_out(tmp_path: Path, wording) -> None:
     """The first pattern that matches wins. Without a match, the hint says what to remove."""
     (tmp_path / "usr/lib/x-linux-gnu").mkdir(parents=True)
     assert find(tmp_path, "bin/*", "usr/lib/*") == tmp_path / "usr/lib/x-linux-gnu"
     assert libraries(tmp_path) == str(tmp_path / "usr/lib/x-linux-gnu")
-    with pytest.raises(ClusterError, match="lacks bin/tool") as caught:
+    with wording.raises(ClusterError, "bin/tool") as caught:
         find(tmp_path, "bin/tool")
     assert f"remove {tmp_path}" in caught.value.hint
 
@@ -187,8 +187,8 @@ def test_a_wheel_comes_last_and_has_a_known_hash() -> None:
         ("etcd-server_3.5.30-2_amd64.deb", "3.5.3", False),
     ],
 )
-def test_a_package_has_the_version_of_its_server(package: str, version: str, accepted: bool) -> None:
+def test_a_package_has_the_version_of_its_server(package: str, version: str, accepted: bool, wording) -> None:
     """Debian may build a package anew, and has signed it. It may also replace it by a later version."""
     server = Server("tool", version, ())
-    with nullcontext() if accepted else pytest.raises(SourceError, match="it is not"):
+    with nullcontext() if accepted else wording.raises(SourceError, package, version):
         require_version(server, Path(package))

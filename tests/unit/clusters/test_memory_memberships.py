@@ -31,7 +31,7 @@ def test_members_come_and_go_and_every_node_knows(wording) -> None:
         assert await names(leader) == NODES
         with wording.raises(Definite, "s1"):
             await follower.leave("s1")
-        with pytest.raises(Definite, match="a node"):
+        with wording.raises(Definite, "n2"):
             await leader.leave("n2")
         assert (await leader.join("s1", "s1")).id != first.id
         assert await follower.leader() == leader._node.name

@@ -188,7 +188,7 @@ def test_each_bug_has_a_scene() -> None:
     assert set(LEASE_SCENES) == set(LEASE_BUGS)
 
 
-def test_a_watch_follows_its_node() -> None:
+def test_a_watch_follows_its_node(wording) -> None:
     """A node that is cut off delivers what it has, and the rest when it is back; a dead one breaks the stream."""
 
     async def scene(clients: list[Any]) -> None:
@@ -203,7 +203,7 @@ def test_a_watch_follows_its_node() -> None:
         broken = asyncio.ensure_future(take(clients[0], 6, seconds=5))
         await asyncio.sleep(0)
         await one.signal(9)
-        with pytest.raises(Definite, match="connection lost"):
+        with wording.raises(Definite, one.name):
             await broken
 
     play(scene, "watch")

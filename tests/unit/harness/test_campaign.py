@@ -49,10 +49,10 @@ def test_every_combination_is_planned_once_for_each_seed() -> None:
     assert {each.time_limit_s for each in configs} == {0.5}
 
 
-def test_without_a_choice_every_workload_that_fits_is_planned() -> None:
+def test_without_a_choice_every_workload_that_fits_is_planned(wording) -> None:
     """A system gets the workloads that it has the facets for; an unknown one is an error before anything runs."""
     assert "register" in {each.workload for each in campaign.plan(["memory"], [], [()], BASE)}
-    with pytest.raises(UsageError, match="unknown workload 'dance'"):
+    with wording.raises(UsageError, "dance"):
         campaign.plan(["memory"], ["dance"], [()], BASE)
 
 

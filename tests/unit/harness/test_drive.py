@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kingslayer.api.errors import ContractError
+from kingslayer.api.errors import ContractError, HistoryError
 from kingslayer.generator import calls, limit, once, phases, sleep, stagger, time_limit
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, Op
@@ -83,7 +83,7 @@ def test_a_stop_in_the_turn_of_a_cut(tmp_path: Path, stop_ms: int) -> None:
     assert History(first).counts().ok == 0
 
 
-def test_a_stop_while_clients_open(tmp_path: Path) -> None:
+def test_a_stop_while_clients_open(tmp_path: Path, wording) -> None:
     """A client that was cut off while it opened is closed, and a fresh one is opened by the next drive."""
     log: list[str] = []
 
@@ -95,7 +95,7 @@ def test_a_stop_while_clients_open(tmp_path: Path) -> None:
     async def whole() -> list[Op]:
         stage = Stage(tmp_path, lambda node: Opening(slow, log))
         asyncio.get_running_loop().call_later(0.01, stage.stop.set)
-        with pytest.raises(Exception, match="no event"):
+        with wording.raises(HistoryError, "history.jsonl"):
             await stage.drive(once(READ))
         stage.stop.clear()
         events = await stage.drive(once(READ))

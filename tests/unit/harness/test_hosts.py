@@ -18,6 +18,7 @@ from kingslayer.api.errors import ClientError, ClusterError, Definite, Indefinit
 from kingslayer.harness.subjects.cluster.client_processes import Hosts
 from kingslayer.harness.subjects.cluster.client_processes.child import Address
 from kingslayer.options.config import RunConfig
+from tests.wording import gives
 
 HERE = Path(__file__).parent
 CONFIG = RunConfig(system="hosted_system:Hosted")
@@ -64,11 +65,13 @@ def test_calls_answer_and_raise_as_here(notes: Path) -> None:
         with pytest.raises(Definite, match="refused") as refused:
             await facet.refuse()
         assert refused.value.observed == 7
-        with pytest.raises(ClientError, match=r"ZeroDivisionError: by nought at hosted_system\.py:") as crashed:
+        with pytest.raises(ClientError) as crashed:
             await facet.crash()
+        assert gives(crashed.value, "ZeroDivisionError: by nought", "hosted_system.py")
         assert 'raise ZeroDivisionError("by nought")' in crashed.value.traceback
-        with pytest.raises(ClientError, match=r"SystemExit: 0 at hosted_system\.py:"):
+        with pytest.raises(ClientError) as caught:
             await facet.quit()
+        assert gives(caught.value, "SystemExit: 0", "hosted_system.py")
         await facet.close()
         await noted(notes, "close")
 
@@ -145,8 +148,9 @@ def test_a_process_that_dies_leaves_calls_unknown(notes: Path) -> None:
         task = asyncio.ensure_future(facet.hang())
         await noted(notes, "hang")
         host.signal(signal.SIGKILL)
-        with pytest.raises(Indefinite, match=r"process .*ended"):
+        with pytest.raises(Indefinite) as caught:
             await task
+        assert gives(caught.value, "process")
         while host.state() != "dead":
             await asyncio.sleep(0.01)
         with pytest.raises(ConnectionError):
@@ -164,8 +168,9 @@ def test_a_system_that_cannot_be_made_is_an_error(notes: Path) -> None:
         config = RunConfig(system=CONFIG.system, options={"broken": "yes"})
         await Hosts().start(1, config, [])
 
-    with pytest.raises(ClusterError, match=r"c1 .*not start"):
+    with pytest.raises(ClusterError) as caught:
         asyncio.run(start())
+    assert gives(caught.value, "c1", "start")
 
 
 def test_even_a_frozen_process_ends_with_its_harness(notes: Path) -> None:

@@ -306,13 +306,13 @@ def test_a_hunt_resumes(monkeypatch):
     assert (hunt(5).exit_code, after[0], [each.seed for each in after]) == (0, before[2], [2, 3, 4])
 
 
-def test_a_family_that_the_servers_refuse_is_dropped():
+def test_a_family_that_the_servers_refuse_is_dropped(wording):
     """Unless the user has asked for it."""
     chooser = Chooser(Hunt("memory"), Place(1))
     refused = Outcome(chooser.base, NO_KILL, is_refused=True)
     chooser.learn(refused)
     assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
-    with pytest.raises(UsageError, match="no kill with memory"):
+    with wording.raises(UsageError, "kill", "memory"):
         Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
 
 
@@ -332,8 +332,9 @@ def test_errors_are_no_pass(monkeypatch):
     assert (results.exit_code, len(results.untested)) == (4, 1)
     assert gives(results.unjudged[0], "4 runs", "boot-failed", "n1 did not start")
     answer(monkeypatch, "error")
-    with pytest.raises(ClusterError, match="8 runs"):
+    with pytest.raises(ClusterError) as caught:
         hunt(1000)
+    assert gives(caught.value, 8, "runs")
 
 
 @pytest.mark.parametrize(

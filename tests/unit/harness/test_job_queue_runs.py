@@ -18,6 +18,7 @@ from kingslayer.harness.subjects.shared.faults import chosen, worker_faults
 from kingslayer.nemesis import roles
 from tests import job_queue
 from tests.source import ROOT
+from tests.wording import gives
 
 PROGRAM = [sys.executable, job_queue.__file__]
 
@@ -58,8 +59,9 @@ def test_a_correct_queue_is_valid() -> None:
 
 def test_a_queue_that_forgets_loses_jobs_and_repeats_none() -> None:
     """A kill reaches the child in which the job runs, although that has a process group of its own."""
-    with pytest.raises(AnomalyFound, match=r"(?s)^lost job.*cut\s+short") as raised:
+    with pytest.raises(AnomalyFound, match=r"^lost job") as raised:
         queue("forgets", faults="kill-worker", interval=1, patience=2).check("at least once", "at most once")
+    assert gives(raised.value, "short")
     said = str(raised.value)
     assert "twice" not in said
 
@@ -76,8 +78,9 @@ def test_a_worker_that_ignores_sigterm_accuses_nobody(monkeypatch: pytest.Monkey
     """The fault is not verified, and no kill makes the queue lose a job."""
     monkeypatch.setattr(roles, "GRACE_S", 0.0)
     deaf = ["sh", "-c", 'trap "" TERM; exec "$@"', "sh", *PROGRAM, "work", "{address}", Path.cwd(), "forgets"]
-    with pytest.raises(Inconclusive, match=r"after\s+SIGTERM"):
+    with pytest.raises(Inconclusive) as caught:
         queue("forgets", worker=deaf, faults="stop-worker", interval=1).check("at least once")
+    assert gives(caught.value, "SIGTERM")
     assert processes_with(Path.cwd()) == []
 
 
@@ -112,11 +115,11 @@ def test_a_worker_that_ends_is_started_again() -> None:
     ("arguments", "error", "message"),
     [
         ({"worker": "no-such-program"}, UsageError, "'no-such-program'"),
-        ({"worker": "sh -c 'echo no broker; exit 3'"}, ContractError, "code 3.*no broker"),
+        ({"worker": "sh -c 'echo no broker; exit 3'"}, ContractError, r"\b3\b.*no broker"),
         ({"worker": ""}, UsageError, "empty"),
         ({"submit": lambda job: None}, ContractError, "submit .*TypeError"),
         ({"submit": lambda job, address: 1 / 0}, ContractError, "submit .*ZeroDivisionError"),
-        ({"submit": lambda job, address: run_job(job)}, ContractError, "none of .* workers"),
+        ({"submit": lambda job, address: run_job(job)}, ContractError, r"\bworkers\b"),
         ({"faults": "cancel"}, UsageError, "'cancel'"),
         ({"longest_job": 0}, UsageError, "longest_job=0"),
     ],
@@ -131,8 +134,9 @@ def test_bad_input_accuses_nobody(arguments, error, message) -> None:
 def test_workers_that_run_no_job(monkeypatch: pytest.MonkeyPatch) -> None:
     """A queue that never ran a job has lost none: the test is wrong."""
     monkeypatch.setattr(subject, "START_S", 0.5)
-    with pytest.raises(ContractError, match=r"no .* run_job"):
+    with pytest.raises(ContractError) as caught:
         JobQueue(lambda job: None, "sleep 100").check("at least once")
+    assert gives(caught.value, "run_job", "worker")
 
 
 def test_wrong_promises_and_jobs(wording) -> None:

@@ -170,7 +170,7 @@ def test_very_many_operations_at_once_are_decided_or_given_up(tmp_path, count, v
     answers = [(at, "ok", "write" if at % 2 else "read", (at + 1 - at % 2) % 5) for at in range(count)]
     summary, _ = check(history(tmp_path, *calls, *answers), "register", None, pytest.fail)
     assert summary.verdict == verdict
-    assert verdict == "valid" or "open at once" in summary.reasons[0]
+    assert verdict == "valid" or gives(summary.reasons[0], "open")
 
 
 def test_the_time_limit_ends_a_checker_that_ignores_it(monkeypatch):

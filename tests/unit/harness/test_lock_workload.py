@@ -204,7 +204,7 @@ def test_without_a_grant_nothing_is_sent(wording) -> None:
         facet = Told()
         client = LockWorkload({}).client(facet)
         await client.invoke(TAKE)
-        with pytest.raises(ContractError, match="no operation 'read'"):
+        with wording.raises(ContractError, "read"):
             await client.invoke(Call("read", "l"))
         assert await client.invoke(Call("release", "l")) == {"token": 5, "held": True}
         with wording.raises(Definite):

@@ -161,8 +161,9 @@ def test_a_program_that_does_not_start_is_explained(tmp_path: Path, monkeypatch:
     with pytest.raises(UsageError, match="chmod"):
         maelstrom(path)
     path.chmod(0o700)
-    with pytest.raises(UsageError, match="not start"):
+    with pytest.raises(UsageError) as caught:
         maelstrom(path)
+    assert gives(caught.value, path.name, "start")
     monkeypatch.setattr(run, "INIT_S", 0.05)
     with pytest.raises(ContractError, match=r'n0 .*"init"'):
         maelstrom("sleep", "99", nodes=1)
@@ -174,8 +175,9 @@ def test_a_slow_node_gets_init_alone(tmp_path: Path) -> None:
         case $init in *'"dest":"n0"'*) echo '{"src": "n0", "dest": "n1", "body": {}}'; sleep 99;; esac
         read -t 0.2 early && exit 1
         echo; read late; exit 7"""
-    with pytest.raises(ContractError, match=r"n1 .* 7 before"):
+    with pytest.raises(ContractError) as caught:
         Maelstrom(tmp_path)("bash", "-c", script, nodes=2)
+    assert gives(caught.value, "n1", 7, "init")
 
 
 def test_a_correct_program_passes(tmp_path: Path) -> None:

@@ -113,7 +113,7 @@ def test_a_program_is_held_to_the_ranges_of_counts(tmp_path: Path, wording) -> N
     assert [*tmp_path.iterdir()] == []
 
 
-def test_a_misspelt_backend_does_not_skip_the_test(run_workload) -> None:
+def test_a_misspelt_backend_does_not_skip_the_test(run_workload, wording) -> None:
     """Or CI would stay green."""
-    with pytest.raises((UsageError, pytest.skip.Exception), match="unknown backend 'simulatd'"):
+    with wording.raises((UsageError, pytest.skip.Exception), "simulatd"):
         run_workload(system="memory", backend="simulatd")

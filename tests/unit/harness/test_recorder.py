@@ -194,7 +194,7 @@ def _full(output: str) -> None:
     distinct, number = map(int, count.split())
     assert distinct == 1
     assert gives(message, "history")
-    assert "free space" in hint
+    assert gives(hint, "space")
     events = [msgspec.json.decode(line) for line in lines[:-1]]
     assert 500 < len(events) < number
     assert [event["index"] for event in events] == list(range(len(events)))

@@ -78,7 +78,7 @@ def test_an_unknown_system(name: str, tmp_path: Path, monkeypatch: pytest.Monkey
 
 def test_an_unknown_backend(wording) -> None:
     """The error names it and the known ones; one that the system cannot use says which it can."""
-    with pytest.raises(UsageError, match="unknown backend 'cloud'") as caught:
+    with wording.raises(UsageError, "cloud") as caught:
         choose_backend("cloud", Memory(), "test")
     wording(caught.value.hint, "docker", "netns", "ssh", "simulated")
     with wording.raises(UsageError, "memory", "docker") as caught:

@@ -177,7 +177,7 @@ def test_a_run_in_which_nothing_succeeds_is_an_error(
     monkeypatch.setattr("kingslayer.workloads.register.STUCK_S", 0.2)
     result = run_one(config(time_limit_s=0.5), tmp_path, Broken(outcome))
     assert result.summary.verdict == "error"
-    assert "operations succeeded" in str(result.summary.error)
+    assert result.summary.cause == "too-few-operations"
 
 
 def test_a_client_that_breaks_its_contract_ends_the_run(tmp_path: Path) -> None:

@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.shared.variation import VARIATION
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.unit.harness.served_locks import COMMAND, SERVER, TIMEOUT_S, Lock
+from tests.wording import gives
 
 FAMILIES = {"silence", "reset", "lose-request", "lose-answer", "delay-answer", "cut", "pause-server", "kill-server"}
 SCRIPT = """
@@ -147,8 +148,9 @@ def test_a_client_that_goes_round_its_address_is_told():
         def ask(self, line):
             return True
 
-    with pytest.raises(ContractError, match=r"^[^\n]*worker w\d [^\n]*address[^\n]*$"):
+    with pytest.raises(ContractError, match=r"^[^\n]*\bw\d\b[^\n]*$") as caught:
         Workers(Local, server=SERVER, faults="all", count=2).check_lock()
+    assert gives(caught.value, "address")
 
 
 def test_a_client_that_is_sent_elsewhere_is_told():
@@ -165,8 +167,9 @@ def test_a_client_that_is_sent_elsewhere_is_told():
         def release(self):
             turn.release()
 
-    with pytest.raises(ContractError, match=r"^[^\n]*worker w\d [^\n]*another address[^\n]*$"):
+    with pytest.raises(ContractError, match=r"^[^\n]*\bw\d\b[^\n]*$") as caught:
         Workers(Redirected, server=SERVER, faults="lose-answer,lose-request", count=3, seed=1).check_lock()
+    assert gives(caught.value, "another")
 
 
 def test_a_server_that_crashes_ends_the_run():
@@ -190,15 +193,15 @@ def test_a_server_that_crashes_ends_the_run():
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (lambda port: {"server": f"127.0.0.1:{port}"}, r"no server .*127\.0\.0\.1:"),
-        (lambda _: {"server": "redis://:secret@localhost"}, "TCP port"),
-        (lambda _: {"server": "localhost:99999"}, "TCP port"),
+        (lambda port: {"server": f"127.0.0.1:{port}"}, r"connections.*127\.0\.0\.1:"),
+        (lambda _: {"server": "redis://:secret@localhost"}, "TCP"),
+        (lambda _: {"server": "localhost:99999"}, "TCP"),
         (lambda _: {"server": ("localhost", 1)}, "tuple"),
         (lambda _: {"server": Server(command="redis-server")}, "address"),
         (lambda _: {"server": Server("localhost:1", command="x {port}")}, "both"),
         (lambda _: {"server": Server(command="'{port}")}, "No closing quotation"),
         (lambda _: {"server": Server(command="./missing {port}")}, r"\./missing"),
-        (lambda _: {"server": Server(command="false {port}")}, "the server .*code 1"),
+        (lambda _: {"server": Server(command="false {port}")}, r"server.*code 1\b"),
         (lambda _: {"faults": "silence"}, "server="),
     ],
 )
@@ -221,8 +224,9 @@ def test_a_run_that_cannot_start_leaves_no_folder():
                 Workers(Lock, server=server).check_lock()
             with pytest.raises(UsageError, match="server"):
                 JobQueue(print, "sleep 100", server=server).check("at most once")
-        with pytest.raises(ContractError, match="lacks acquire"):
+        with pytest.raises(ContractError) as caught:
             Workers(lambda *_: None, server=taken).check_lock()
+        assert gives(caught.value, "acquire")
     assert not Path("store").exists()
 
 
@@ -249,8 +253,8 @@ def test_a_server_gets_its_init_and_its_setup_before_the_workers():
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        ({"init": "sh -c 'echo no space; exit 1'"}, "init .*code 1: no space"),
-        ({"setup": "sh -c 'echo no table; exit 1'"}, "setup .*code 1: no table"),
+        ({"init": "sh -c 'echo no space; exit 1'"}, r"init .*\b1\b.*no space"),
+        ({"setup": "sh -c 'echo no table; exit 1'"}, r"setup .*\b1\b.*no table"),
         ({"setup": lambda: None}, "setup .*TypeError"),
         ({"setup": "./missing"}, "setup .*missing"),
     ],
@@ -281,8 +285,9 @@ def test_a_command_is_not_started_beside_another_server():
         async with serving(Server(address, command="sleep 100"), ["w1"], Path()):
             pass
 
-    with socket.create_server(("127.0.0.1", 0)) as other, pytest.raises(UsageError, match="another server"):
+    with socket.create_server(("127.0.0.1", 0)) as other, pytest.raises(UsageError) as caught:
         asyncio.run(start(f"127.0.0.1:{other.getsockname()[1]}"))
+    assert gives(caught.value, "{port}", "another")
 
 
 @pytest.mark.parametrize(

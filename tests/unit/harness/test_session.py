@@ -135,13 +135,15 @@ def test_a_facet_and_its_varieties_must_be_the_systems(wording) -> None:
         check_facets(config(), workload, lacking)
 
 
-def test_a_system_that_lacks_something_is_told_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_system_that_lacks_something_is_told_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wording
+) -> None:
     """A system of somebody's own is not found wanting in the middle of a run."""
     (tmp_path / "half_a_system.py").write_text(
         "class Half:\n    name, version = 'half', '1'\n    def __init__(self, version, options): ...\n"
     )
     monkeypatch.syspath_prepend(tmp_path)
-    with pytest.raises(ContractError, match="half_a_system:Half lacks backends, boot, facets, install"):
+    with wording.raises(ContractError, "half_a_system:Half", "backends", "boot", "facets", "install"):
         Session.open(RunConfig(system="half_a_system:Half"), Silent())
 
 

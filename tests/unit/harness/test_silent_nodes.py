@@ -278,8 +278,9 @@ def test_a_mistake_after_the_start_is_told() -> None:
     async def story() -> None:
         cluster = Cluster(MemoryBackend("test"), Mistaken(), NAMES)
         await cluster.up([])
-        with pytest.raises(ContractError, match=r"Mistaken\.start raised KeyError: 'port'"):
+        with pytest.raises(ContractError) as caught:
             await cluster.restart("n1")
+        assert gives(caught.value, "Mistaken.start", "KeyError: 'port'")
 
     virtual_time.run(story())
 

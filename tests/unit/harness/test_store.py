@@ -13,6 +13,7 @@ from kingslayer.harness.check import load
 from kingslayer.harness.run.store import HISTORY, REPORT, RUN, VERDICT, RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig, RunRecord
+from tests.wording import gives
 
 RECORD = RunRecord(config=RunConfig(system="memory", options={"bug": "x"}), name="n", started="s", nodes={"n1": "ip"})
 
@@ -61,21 +62,24 @@ def test_a_corrupt_file_is_named(tmp_path: Path, data: bytes) -> None:
     folder.write(RUN, data)
     folder.write(VERDICT, data)
     for name, read in ((RUN, folder.record), (VERDICT, folder.summary)):
-        with pytest.raises(HistoryError, match="cannot read") as caught:
+        with pytest.raises(HistoryError) as caught:
             read()
+        assert gives(caught.value, "read")
         assert str(folder.path / name) in caught.value.message
 
 
 def test_a_store_that_cannot_be_written(tmp_path: Path) -> None:
     """A store below a file is a ClusterError with what to do, and so is a file below a file."""
     (tmp_path / "file").write_text("")
-    with pytest.raises(ClusterError, match="cannot write") as caught:
+    with pytest.raises(ClusterError) as caught:
         RunFolder.create(tmp_path / "file" / "store", "run")
+    assert gives(caught.value, tmp_path / "file", "write")
     assert "--store" in caught.value.hint
     folder = RunFolder.create(tmp_path, "run")
     folder.write("nodes", "a file")
-    with pytest.raises(ClusterError, match="cannot write"):
+    with pytest.raises(ClusterError) as caught:
         folder.write("nodes/n1/log", "text")
+    assert gives(caught.value, folder.path, "write")
 
 
 def test_a_failed_write_leaves_the_old_file(tmp_path: Path) -> None:

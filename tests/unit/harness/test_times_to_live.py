@@ -76,7 +76,7 @@ class Brief(Memory):
 def test_a_time_to_live_that_is_never_granted_proves_nothing(tmp_path):
     """The run is neither stuck nor valid, and the reason names the option."""
     summary = summary_of(tmp_path, "lock", 3, f"{__name__}:Brief")
-    assert (summary.verdict, "change ttl_s" in " ".join(summary.reasons)) == ("unknown", True)
+    assert (summary.verdict, gives(summary.reasons, "ttl_s")) == ("unknown", True)
 
 
 def test_tokens_are_claimed_only_where_there_are_some(tmp_path):

@@ -52,8 +52,9 @@ async def block() -> None:
 def test_code_that_blocks_the_loop_ends_the_run() -> None:
     """The error names the function and the line."""
     start_s = time.monotonic()
-    with pytest.raises(ContractError, match=r"block .*event loop.* 0 s .*test_watchdog\.py:") as caught:
+    with pytest.raises(ContractError) as caught:
         watched(block(), blocked_s=BLOCKED_S)
+    assert gives(caught.value, "block", "0 s", "test_watchdog.py", "loop")
     assert gives(caught.value.hint, "time.sleep(LONG_S)")
     assert time.monotonic() - start_s < LONG_S / 2
 
@@ -142,7 +143,7 @@ def test_a_process_that_cannot_end_is_ended(
 
     watched(work(), stop)
     assert ended[:2] == [str(os.getpid()), code]
-    assert ("in time" in capfd.readouterr().err) == (verdict is None)
+    assert gives(capfd.readouterr().err, "time") == (verdict is None)
 
 
 def test_a_task_that_calls_exit_ends_alone() -> None:
@@ -155,8 +156,9 @@ def test_a_task_that_calls_exit_ends_alone() -> None:
         task = asyncio.create_task(leave())
         await asyncio.wait({task})
         assert isinstance(task.exception(), SystemExit)
-        with pytest.raises(ClientError, match=r"SystemExit: 0 at test_watchdog\.py:"):
+        with pytest.raises(ClientError) as caught:
             await limited(LONG_S, leave)
+        assert gives(caught.value, "SystemExit: 0", "test_watchdog.py")
         return "verdict"
 
     assert run(work()) == "verdict"

@@ -15,6 +15,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import progress
 from tests import job_queue
 from tests.unit.harness.file_libraries import AsyncSweeping, Beating, Sweeping
+from tests.wording import gives
 
 InVirtualTime = partial(Workers, virtual_time=True, count=3, seed=1)
 WARNINGS_PASS = pytest.mark.filterwarnings("ignore:the run is valid")
@@ -164,8 +165,9 @@ def test_no_advice_to_refuse_errors_of_connections():
     def acquire():
         raise ConnectionResetError(104, "Connection reset by peer")
 
-    with pytest.raises(Inconclusive, match=r"mostly\s+after\s+ConnectionResetError") as raised:
+    with pytest.raises(Inconclusive) as raised:
         InVirtualTime(lambda _: SimpleNamespace(acquire=acquire, release=print), time_limit=1, patience=1).check_lock()
+    assert gives(raised.value, "ConnectionResetError", "mostly")
     assert "refusals" not in str(raised.value)
 
 
@@ -175,7 +177,7 @@ def test_a_remark_names_the_method_of_the_class():
     async def campaign(started, stopped):
         raise ValueError("no")
 
-    with pytest.raises(Inconclusive, match=r"method\s+campaign\s+raised"):
+    with pytest.raises(Inconclusive, match=r"campaign\s+raised"):
         InVirtualTime(lambda _: SimpleNamespace(campaign=campaign), time_limit=1, patience=1).check_leader()
 
 

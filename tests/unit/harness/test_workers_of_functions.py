@@ -199,10 +199,12 @@ def test_bad_input_gets_one_line(connect: Any, options: dict[str, Any], facts) -
 def test_wrong_answers_of_locks_and_leaders() -> None:
     """An answer of the wrong type is not taken for a no."""
     workers = Workers(lambda _: SimpleNamespace(acquire=lambda: None, release=print, leader=lambda: True))
-    with pytest.raises(ContractError, match=r"acquire .*None.*True or False"):
+    with pytest.raises(ContractError) as caught:
         workers.check_lock()
-    with pytest.raises(ContractError, match="leader returned True"):
+    assert gives(caught.value, "acquire", None, True, False)
+    with pytest.raises(ContractError) as caught:
         workers.check_leader()
+    assert gives(caught.value, "leader", True)
 
 
 def test_ctrl_c_ends_a_run_whose_functions_hang() -> None:

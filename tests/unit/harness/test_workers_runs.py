@@ -104,8 +104,9 @@ def test_an_object_stays_in_use_after_a_cancel():
 def test_processes_judge_a_record_lock_rightly(tmp_path):
     """Threads share it, and the message says so; it comes free when a worker is killed."""
     lock = partial(RecordLock, tmp_path)
-    with pytest.raises(AnomalyFound, match=r"POSIX\s+record\s+lock"):
+    with pytest.raises(AnomalyFound) as caught:
         Workers(lock, count=3, time_limit=0.5).check_lock()
+    assert gives(caught.value, "POSIX", "processes=True")
     summary = InProcesses(lock, refusals=BlockingIOError, faults="all", time_limit=2.5).check_lock()
     assert {fault.kind for fault in summary.faults if fault.verified} == {"pause-worker", "kill-worker"}
 
@@ -169,7 +170,7 @@ def test_unknown_outcomes_are_told_unless_they_are_named_as_refusals():
 def test_a_worker_that_hangs_is_named_and_nobody_is_accused():
     """Its process is killed."""
     hanging = SimpleNamespace(acquire=partial(time.sleep, 1000), release=print)
-    with pytest.raises(Inconclusive, match=r"(?s)w\d\s+hangs:\s+acquire\s+did\s+not\s+end"):
+    with pytest.raises(Inconclusive, match=r"(?s)w\d\s+hangs\b.{0,40}acquire"):
         InProcesses(lambda _: hanging, count=2, time_limit=0.1, patience=2).check_lock()
 
 

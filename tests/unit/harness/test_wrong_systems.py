@@ -78,8 +78,9 @@ def test_an_exception_of_a_shipped_system_is_a_bug_of_kingslayer() -> None:
 @pytest.mark.parametrize(("system", "method"), [("WrongConstructor", "__init__"), ("InstallWithoutReturn", "install")])
 def test_a_mistake_before_the_boot_is_told(system: str, method: str) -> None:
     """The constructor and `install` are the user's code, too."""
-    with pytest.raises(ContractError, match=f"{system}.{method} r"):
+    with pytest.raises(ContractError) as caught:
         Session.open(RunConfig(system=f"{HERE}:{system}"), Silent())
+    assert gives(caught.value, f"{system}.{method}")
 
 
 def test_an_exception_of_a_client_is_told_with_its_line_and_its_traceback(tmp_path: Path) -> None:
@@ -99,8 +100,9 @@ def test_an_exception_of_a_client_is_told_with_its_line_and_its_traceback(tmp_pa
 def test_a_mistake_in_a_restart_ends_the_run(tmp_path: Path) -> None:
     """The System cannot start its servers again, so there is nothing to wait for."""
     config = RunConfig(system=f"{HERE}:RestartWithTypo", time_limit_s=600, nemesis=("kill",), interval_s=2)
-    with pytest.raises(ContractError, match=r"RestartWithTypo\.start raised AttributeError: .* 'strat'"):
+    with pytest.raises(ContractError) as caught:
         virtual_runs.run(config, tmp_path)
+    assert gives(caught.value, "RestartWithTypo.start", "AttributeError", "'strat'")
 
 
 def test_a_status_that_fails_to_the_end_is_no_pass(tmp_path: Path) -> None:
@@ -176,8 +178,9 @@ def test_whatever_a_method_raises_at_the_boot_is_its_authors_error(
 ) -> None:
     """No exception of a System ends the harness without a word."""
     rude = "boot" if method == "start" else method
-    with pytest.raises(ContractError, match=rf"Rude\.{rude} raised {error.__name__}: 0 at rude_system\.py:"):
+    with pytest.raises(ContractError) as caught:
         rudely(monkeypatch, tmp_path, method, error, calls=1)
+    assert gives(caught.value, f"Rude.{rude}", f"{error.__name__}: 0", "rude_system.py")
 
 
 @pytest.mark.parametrize(("method", "verdict"), [("status", "error"), ("open", "unknown"), ("read", "unknown")])

@@ -64,10 +64,10 @@ def test_a_bad_file_is_refused_with_its_reason(tmp_path, data, facts, wording):
         read_toml(tmp_path / "file", dict[str, Any])
 
 
-def test_a_repeated_member_is_refused(tmp_path):
+def test_a_repeated_member_is_refused(tmp_path, wording):
     """JSON does not drop one of two members with the same name."""
     (tmp_path / "file").write_text('{"a": 1, "a": 2}')
-    with pytest.raises(UsageError, match='"a" twice'):
+    with wording.raises(UsageError, '"a"'):
         read_json(tmp_path / "file", dict[str, Any])
 
 
@@ -79,7 +79,7 @@ def test_the_limit_holds_after_decompression_and_for_devices(tmp_path, wording):
     for path in (tmp_path / "plain", tmp_path / "packed", Path("/dev/urandom")):
         with wording.raises(UsageError, "1 KiB"):
             read_utf8(path, 1024, UsageError)
-    with pytest.raises(UsageError, match="zero bytes"):
+    with wording.raises(UsageError, "/dev/zero"):
         read_text(Path("/dev/zero"))
 
 

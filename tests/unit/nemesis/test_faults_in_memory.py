@@ -275,7 +275,7 @@ def test_misuse_is_told_apart(wording) -> None:
         await nemesis.invoke(inject(PAUSE_N2))
         with wording.raises(InternalError, "fault 0"):
             await nemesis.invoke(inject(PAUSE_N2))
-        with pytest.raises(InternalError, match="asked for 'read'"):
+        with wording.raises(InternalError, "read"):
             await nemesis.invoke(Call("read"))
 
     on_cluster(story)

@@ -84,9 +84,9 @@ def test_a_server_that_survives_its_kill_is_an_error(wording):
 @pytest.mark.parametrize(
     "params", [{"order": ["n1", "n2"]}, {"order": ["n1", "n2", "n2"]}, {"order": ["n1", "n2", "n3"], "gap_s": -1}]
 )
-def test_wrong_parameters_are_refused(params):
+def test_wrong_parameters_are_refused(params, wording):
     """The order has three different nodes, and the gap is a time."""
-    with pytest.raises(UsageError, match="parameters of rolling-restart"):
+    with wording.raises(UsageError, "rolling-restart"):
         ROLLING.check(params, ["n1", "n2", "n3"])
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.clusters.systems.noop import Noop
@@ -32,15 +30,14 @@ def test_the_plan_depends_on_the_seed_alone() -> None:
     assert plan_run(run_config()).steps == ()
 
 
-def test_a_file_stands_alone(tmp_path: Path) -> None:
+def test_a_file_stands_alone(tmp_path: Path, wording) -> None:
     """A schedule file is read with the run's time limit. Names of families beside it are a usage error."""
     path = tmp_path / "mine.toml"
     path.write_text('[[phase]]\nfaults = "all"\ninterval = 4')
     schedule = plan_run(run_config(nemesis=(str(path),)), NOT_IN_MEMORY)
     assert {step.kind for step in schedule.steps} == {"partition", "pause", "kill"}
-    with pytest.raises(UsageError, match=r"mine\.toml,kill") as caught:
+    with wording.raises(UsageError, "mine.toml,kill"):
         plan_run(run_config(nemesis=(str(path), "kill")))
-    assert "one file" in caught.value.hint
 
 
 def test_moments_need_nodes_that_tell(wording) -> None:

@@ -16,6 +16,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.file import dump, load
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.options.config import Schedule, Step, When
+from tests.wording import gives
 
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 STEP: dict[str, Any] = {
@@ -118,7 +119,7 @@ def test_what_meets_is_refused(tmp_path: Path, other: dict[str, Any], common: st
         return
     with wording.raises(UsageError, "fault 1", "fault 0", "pause") as caught:
         load(path, NODES)
-    assert caught.value.hint.startswith(f"both change {common},")
+    assert gives(caught.value.hint, common)
 
 
 def test_links_are_held_as_a_whole(tmp_path: Path, wording) -> None:
@@ -129,7 +130,7 @@ def test_links_are_held_as_a_whole(tmp_path: Path, wording) -> None:
     path.write_text(json.dumps({"steps": steps}))
     with wording.raises(UsageError, "fault 0") as caught:
         load(path, NODES)
-    assert "the links" in caught.value.hint
+    assert gives(caught.value.hint, "links")
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"steps": 3}', '{"stages": []}'])
@@ -139,5 +140,5 @@ def test_what_is_no_schedule_is_refused(tmp_path: Path, text: str, wording) -> N
     with wording.raises(UsageError, "mine.json", "No such file"):
         load(path, NODES)
     path.write_text(text)
-    with pytest.raises(UsageError, match=r"mine\.json: (not JSON|Expected|Object contains unknown field)"):
+    with pytest.raises(UsageError, match=r"mine\.json: .*(JSON|Expected|Object contains unknown field)"):
         load(path, NODES)

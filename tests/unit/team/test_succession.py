@@ -13,6 +13,7 @@ from kingslayer.team import HeldError, LeaseLostError, SteppedDownError
 from kingslayer.team.service.engines import facets_at
 from kingslayer.team.tasks.cards import LEASE_S
 from tests.unit.team.in_memory import agent, linked, play
+from tests.wording import gives
 
 
 async def end_lease(facets, key):
@@ -78,8 +79,9 @@ def test_a_hold_can_be_tried_or_waited_for_with_a_limit(wording):
                 await attempt(facets, "src/c", 0)
                 for wait_s in (0, 7):
                     began_s = now_s()
-                    with pytest.raises(HeldError, match="holds docs, src/"):
+                    with pytest.raises(HeldError) as caught:
                         await attempt(facets, ["tests", "src/b/x.py"], wait_s)
+                    assert gives(caught.value, "docs, src/")
                     assert now_s() - began_s == pytest.approx(wait_s, abs=0.2)
                 with wording.raises(UsageError):
                     await team.hold("docs/a.md").__aenter__()

@@ -49,7 +49,7 @@ def test_the_order_of_tasks():
     play(scene)
 
 
-def test_a_task_waits_for_others_and_reads_their_results():
+def test_a_task_waits_for_others_and_reads_their_results(wording):
     """It is ready when all are completed, also if one failed first; and it cannot wait for itself or a later one."""
 
     async def scene(facets):
@@ -57,8 +57,8 @@ def test_a_task_waits_for_others_and_reads_their_results():
         await team.add(2, id="a")
         await team.add(3, id="b", tries=1)
         await team.add("sum", id="c", after=["a", "b"], priority=5)
-        for after, message in (["d"], "cannot wait for itself"), (["e"], "there is no task 'e'"):
-            with pytest.raises(UsageError, match=message):
+        for after in ["d"], ["e"]:
+            with wording.raises(UsageError, *after):
                 await team.add("x", id="d", after=after)
         async for task in team.work():
             task.result = task.payload

@@ -228,7 +228,7 @@ def test_a_cancelled_task_is_taken_from_its_agent(wording) -> None:
             await asyncio.wait_for(task.lost.wait(), LEASE_S / 2)
             wording(task.lost_to, "cancelled")
         assert await states(boss) == ["cancelled"]
-        with pytest.raises(UsageError, match="T-1 is already cancelled"):
+        with wording.raises(UsageError, "T-1", "cancelled"):
             await team.cancel("T-1")
         with wording.raises(UsageError, "T-2"):
             await team.retry("T-2")

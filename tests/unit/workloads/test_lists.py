@@ -67,14 +67,14 @@ class Scripted:
 
 @pytest.mark.parametrize("name", GROW)
 @pytest.mark.parametrize("before", [None, [1, 2]])
-def test_growing_is_a_read_and_one_cas_of_what_was_read(name: str, before: list[int] | None) -> None:
+def test_growing_is_a_read_and_one_cas_of_what_was_read(name: str, before: list[int] | None, wording) -> None:
     """The new list is the one that was read with the element at its end. A missing list is empty."""
     register = Scripted(before)
     client = find(name)({}).client(register)
     assert asyncio.run(client.invoke(Call(GROW[name], "k", 3))) == 3
     assert register.calls == [("read", "k"), ("cas", "k", before, [*(before or []), 3])]
     assert asyncio.run(client.invoke(Call("read", "k"))) == (before or [])
-    with pytest.raises(ContractError, match="no operation 'enqueue'"):
+    with wording.raises(ContractError, "enqueue"):
         asyncio.run(client.invoke(Call("enqueue", "k", 3)))
 
 

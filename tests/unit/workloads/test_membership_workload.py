@@ -76,7 +76,7 @@ def do(workload: MembershipWorkload, facet: Scripted, call: Call) -> Any:
     return asyncio.run(workload.client(facet, facet).invoke(call))  # type: ignore[arg-type]
 
 
-def test_what_each_call_records() -> None:
+def test_what_each_call_records(wording) -> None:
     """The client returns ids and names, the health as the facet has it, and the values of registers."""
     workload, facet = MembershipWorkload({}), Scripted()
     assert do(workload, facet, Call("members")) == [["a", "n1"]]
@@ -85,7 +85,7 @@ def test_what_each_call_records() -> None:
     assert do(workload, facet, Call("join", "127.1.0.1")) == {"id": "b"}
     assert do(workload, facet, Call("leave", "127.1.0.1")) == {"id": "b"}
     assert do(workload, facet, Call("read", "k1")) == 7
-    with pytest.raises(ContractError, match="no operation 'dance'"):
+    with wording.raises(ContractError, "dance"):
         do(workload, facet, Call("dance"))
 
 

@@ -112,7 +112,7 @@ class Recorded:
         raise Definite("another", observed=7)
 
 
-def test_the_client_does_each_call_once() -> None:
+def test_the_client_does_each_call_once(wording) -> None:
     """Each operation is one call of the facet, and returns what was read or sent."""
     facet = Recorded()
     client = RegisterWorkload({}).client(facet)
@@ -124,7 +124,7 @@ def test_the_client_does_each_call_once() -> None:
         with pytest.raises(Definite) as caught:
             await client.invoke(Call("cas", "k", [3, 4]))
         assert caught.value.observed == 7
-        with pytest.raises(ContractError, match="no operation 'append'"):
+        with wording.raises(ContractError, "append"):
             await client.invoke(Call("append", "k", 1))
         await client.close()
 
@@ -147,8 +147,8 @@ def test_registers_must_be_linearizable() -> None:
     assert [type(checker) for checker in RegisterWorkload({}).checkers()] == [Linearizable, Liveness]
 
 
-def test_an_unknown_workload_is_an_error() -> None:
+def test_an_unknown_workload_is_an_error(wording) -> None:
     """The error names the workloads that exist."""
-    with pytest.raises(UsageError, match="unknown workload 'nothing'") as caught:
+    with wording.raises(UsageError, "nothing") as caught:
         find("nothing")
     assert "register" in caught.value.hint

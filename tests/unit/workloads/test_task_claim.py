@@ -36,7 +36,7 @@ class Recorded:
         return call
 
 
-def test_the_client_does_each_call_once() -> None:
+def test_the_client_does_each_call_once(wording) -> None:
     """Each operation is one call of the facet, and returns what was granted or seen."""
     facet, board = Recorded(), Board()
     client = TaskClient(facet, board)
@@ -57,7 +57,7 @@ def test_the_client_does_each_call_once() -> None:
         assert not board.left
         status = await client.invoke(Call("status", "t1"))
         assert status == {"state": "completed", "epoch": 3, "worker": "w1", "result": 7}
-        with pytest.raises(ContractError, match="no operation 'drop'"):
+        with wording.raises(ContractError, "drop"):
             await client.invoke(Call("drop", "t1", of))
 
     asyncio.run(story())

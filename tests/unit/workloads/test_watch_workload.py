@@ -68,7 +68,7 @@ CHANGES = (Change("a/1", 8, 3), Change("a/2", 9))
 WATCH = Call("watch", "a/", {"start": 8, "seconds": 0.01})
 
 
-def test_each_operation_is_one_call_and_tells_what_the_checker_needs() -> None:
+def test_each_operation_is_one_call_and_tells_what_the_checker_needs(wording) -> None:
     """Writes return their revision, and a watch returns all changes in order."""
     facet = Scripted(CHANGES)
     assert done(facet, Call("put", "a/1", 3)) == {"value": 3, "revision": 7}
@@ -79,7 +79,7 @@ def test_each_operation_is_one_call_and_tells_what_the_checker_needs() -> None:
     assert facet.calls == [
         ("put", "a/1", 3), ("delete", "a/1"), ("revision",), ("compact", 5), ("watch", "a/", 8), ("cancel",),
     ]  # fmt: skip
-    with pytest.raises(ContractError, match="no operation 'read'"):
+    with wording.raises(ContractError, "read"):
         done(facet, Call("read"))
 
 

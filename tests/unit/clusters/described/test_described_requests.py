@@ -180,12 +180,12 @@ def test_a_leader_renews_with_its_lease(talk):
         ('id = "{index0}"', '{"state": "Follower", "term": 3, "lead": 0}', ("follower", 3, "n1")),
         ('id = "{index}"', '{"state": "Candidate", "term": 3, "lead": 0}', ("candidate", 3, None)),
         ('id = "/me"\nroles = { 2 = "leader" }', '{"state": 2, "term": 3, "lead": 9, "me": 9}', ("leader", 3, "n1")),
-        ("", '{"state": "not_leader", "term": 3}', "the role"),
-        ("", '{"state": "leader", "term": 3, "lead": 1}', "the leader 1"),
-        ("", '{"state": "leader", "term": "x"}', "the term"),
+        ("", '{"state": "not_leader", "term": 3}', "role"),
+        ("", '{"state": "leader", "term": 3, "lead": 1}', "leader 1"),
+        ("", '{"state": "leader", "term": "x"}', "term"),
     ],
 )
-def test_a_status_is_never_guessed(more, body, expected, talk):
+def test_a_status_is_never_guessed(more, body, expected, talk, wording):
     """Usual roles and addresses are understood. A number for the leader, or an odd role, needs a word of the user."""
 
     async def use(system):
@@ -193,7 +193,7 @@ def test_a_status_is_never_guessed(more, body, expected, talk):
         return await system.status(NODES[0])
 
     if isinstance(expected, str):
-        with pytest.raises(ContractError, match=rf"kingslayer.toml: \[status\]: {expected}"):
+        with wording.raises(ContractError, "kingslayer.toml", "[status]", *expected.split()):
             talk(STATUS + more, use, reply(200, body))
     else:
         assert talk(STATUS + more, use, reply(200, body))[0] == NodeStatus(*expected, atomic=True)

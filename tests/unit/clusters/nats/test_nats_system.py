@@ -59,13 +59,13 @@ def test_nats_py_is_loaded_only_by_who_talks_to_nats() -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
-def test_the_streams_raft_tells_all_at_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_streams_raft_tells_all_at_one_moment(monkeypatch: pytest.MonkeyPatch, wording) -> None:
     """The status is that of the stream's raft group, not of the cluster's."""
     stream = {"state": "FOLLOWER", "term": 4, "leader": peer_id("n2-1"), "applied": 9, "committed": 9}
     meta = {"state": "LEADER", "term": 7, "leader": peer_id("n1"), "applied": 1}
     reply = {"$G": {"S-R3F-x": stream}, "$SYS": {"_meta_": meta}}
     assert status(monkeypatch, "2.15.1", reply) == NodeStatus("follower", 4, "n2", 9)
-    with pytest.raises(OSError, match="0 streams"):
+    with wording.raises(OSError, 0):
         status(monkeypatch, "2.15.1", {"$SYS": {"_meta_": meta}})
 
 

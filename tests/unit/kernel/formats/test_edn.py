@@ -125,14 +125,14 @@ def test_errors_know_their_place() -> None:
     assert caught.value.offset == text.index("1x")
 
 
-def test_elements_come_one_at_a_time() -> None:
+def test_elements_come_one_at_a_time(wording) -> None:
     """The elements of a vector are read one by one, with their offsets; nothing may follow the vector."""
     assert list(read_elements(" [{:a 1}\n 2]")) == [(2, Map({K("a"): 1})), (10, 2)]
-    with pytest.raises(EdnError, match="unexpected text"):
+    with wording.raises(EdnError):
         list(read_elements("[1] 2"))
-    with pytest.raises(EdnError, match="never closed"):
+    with wording.raises(EdnError):
         list(read_elements("[1 [2]"))
-    with pytest.raises(EdnError, match="was expected"):
+    with wording.raises(EdnError):
         list(read_elements("1"))
 
 

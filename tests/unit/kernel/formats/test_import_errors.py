@@ -105,7 +105,7 @@ def test_bytes_that_are_no_text(tmp_path: Path, wording) -> None:
     """What is not UTF-8 is refused with line and column, and half of a compressed file as damaged."""
     path = tmp_path / "history"
     path.write_bytes(OK.encode() + b'{:process "\xff"}')
-    with pytest.raises(HistoryError, match=":3:12: not UTF-8: byte 0xff"):
+    with wording.raises(HistoryError, ":3:12:", "UTF-8", "0xff"):
         check(path, "register", 5.0, silent)
     path.write_bytes(gzip.compress(OK.encode())[:40])
     with wording.raises(HistoryError):

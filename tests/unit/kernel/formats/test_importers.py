@@ -64,7 +64,7 @@ def test_edn_as_maps_or_in_a_vector(tmp_path: Path, text: str) -> None:
     assert verdict(tmp_path, text) == "valid"
 
 
-def test_times_and_indexes_are_the_files_own(tmp_path: Path) -> None:
+def test_times_and_indexes_are_the_files_own(tmp_path: Path, wording) -> None:
     """Events keep their :index and :time; without times they are a millisecond apart, and that is said."""
     timed = """{:index 3 :time 70 :process 0 :type :invoke :f :write :value 1}
                {:index 9 :time 80 :process 0 :type :ok :f :write :value 1}"""
@@ -73,7 +73,7 @@ def test_times_and_indexes_are_the_files_own(tmp_path: Path) -> None:
     assert found.remarks == ()
     untimed = imported(tmp_path, timed.replace(":time 70 ", "").replace(":index 9 ", ""))
     assert [(op.index, op.time) for op in untimed.history.events] == [(0, 0), (1, 1_000_000)]
-    assert "no times" in untimed.remarks[0]
+    wording(untimed.remarks[0])
 
 
 NIL_READ = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}" + (
@@ -223,10 +223,10 @@ def test_elles_json(tmp_path: Path) -> None:
     ]
 
 
-def test_a_format_can_be_named(tmp_path: Path) -> None:
+def test_a_format_can_be_named(tmp_path: Path, wording) -> None:
     """--format overrides the look at the content; a name that is none is a usage error."""
     assert imported(tmp_path, EDN, "jepsen-edn").format == "jepsen-edn"
-    with pytest.raises(UsageError, match="unknown format 'yaml'"):
+    with wording.raises(UsageError, "yaml"):
         imported(tmp_path, EDN, "yaml")
 
 
