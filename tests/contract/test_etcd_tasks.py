@@ -209,7 +209,7 @@ def test_claims_keep_priorities_and_constraints(node: LocalNode) -> None:
             assert [(await tasks.claim("w1", ["prio"])).task for _ in range(2)] == ["high", "low"]
             with pytest.raises(Definite) as caught:
                 await tasks.claim("w1", ["prio"])
-            assert gives(caught.value, "claim")
+            assert gives(caught.value, "no", "task")
             highest = await tasks.claim("w2", ["prio"])
             assert highest.task == "highest"
             with pytest.raises(Definite) as caught:

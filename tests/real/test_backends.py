@@ -270,7 +270,7 @@ def test_without_an_engine_docker_says_so_and_what_to_do(monkeypatch: pytest.Mon
         patch.setenv("DOCKER_HOST", f"unix://{empty}/no.sock")
         why = backend.probe()
         assert why is not None
-        assert "no Docker" in why.reason
+        assert gives(why.reason, "Docker", "answers")
         assert "DOCKER_HOST" in why.remedy
         with pytest.raises(ClusterError) as caught:
             asyncio.run(backend.up(["n1"], []))

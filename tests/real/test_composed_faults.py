@@ -157,7 +157,7 @@ async def a_server_that_died_by_itself(cluster: Cluster, nemesis: Nemesis) -> No
     assert (await heal(nemesis, 0))["states"] == {"n1": "dead"}
     with pytest.raises(FaultError) as caught:
         await inject(nemesis, 1, KILL_N1)
-    assert gives(caught.value, "n1", "dead")
+    assert gives(caught.value, "n1", "dead", "before")
     await heal(nemesis, 1)
 
 

@@ -61,7 +61,7 @@ async def dead_servers(backend: Backend, nodes: Sequence[Node]) -> None:
     await nemesis.invoke(Call("inject", 0, {"kind": "partition", "shape": "halves", "order": order}))
     with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("inject", 1, {"kind": "pause", "target": "one", "nodes": ["n2"]}))
-    assert gives(caught.value, "n2", "dead")
+    assert gives(caught.value, "n2", "dead", "before")
     assert await nemesis.heal_all() == []
     assert not any([await node.links.dropped() for node in nodes])
 

@@ -221,7 +221,7 @@ async def odd_moments(backend: Backend, nodes: Sequence[Node]) -> None:
     value = {"kind": "process", "target": "one", "nodes": ["n1"], "action": "burst", "period_s": 0.1, "share": 0.9}
     with pytest.raises(FaultError) as caught:
         await nemesis.invoke(Call("inject", 0, value | {"action": "slow"}))
-    assert gives(caught.value, "n1", "dead")
+    assert gives(caught.value, "n1", "dead", "before")
     assert await nemesis.heal_all() == []
     assert await nodes[0].state() == "running"
     await nemesis.invoke(Call("inject", 1, value | {"share": 0.5}))

@@ -306,14 +306,15 @@ def test_a_hunt_resumes(monkeypatch):
     assert (hunt(5).exit_code, after[0], [each.seed for each in after]) == (0, before[2], [2, 3, 4])
 
 
-def test_a_family_that_the_servers_refuse_is_dropped(wording):
+def test_a_family_that_the_servers_refuse_is_dropped():
     """Unless the user has asked for it."""
     chooser = Chooser(Hunt("memory"), Place(1))
     refused = Outcome(chooser.base, NO_KILL, is_refused=True)
     chooser.learn(refused)
     assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
-    with wording.raises(UsageError, "kill", "memory"):
+    with pytest.raises(UsageError) as caught:
         Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
+    assert gives(caught.value.message, "kill", "memory")
 
 
 def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, capsys):

@@ -177,7 +177,7 @@ def test_a_slow_node_gets_init_alone(tmp_path: Path) -> None:
         echo; read late; exit 7"""
     with pytest.raises(ContractError) as caught:
         Maelstrom(tmp_path)("bash", "-c", script, nodes=2)
-    assert gives(caught.value, "n1", 7, "init")
+    assert gives(caught.value, "n1", 7, "before")
 
 
 def test_a_correct_program_passes(tmp_path: Path) -> None:

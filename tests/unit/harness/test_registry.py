@@ -78,9 +78,8 @@ def test_an_unknown_system(name: str, tmp_path: Path, monkeypatch: pytest.Monkey
 
 def test_an_unknown_backend(wording) -> None:
     """The error names it and the known ones; one that the system cannot use says which it can."""
-    with wording.raises(UsageError, "cloud") as caught:
+    with wording.raises(UsageError, "cloud", "docker", "netns", "ssh", "simulated"):
         choose_backend("cloud", Memory(), "test")
-    wording(caught.value.hint, "docker", "netns", "ssh", "simulated")
     with wording.raises(UsageError, "memory", "docker") as caught:
         choose_backend("docker", Memory(), "test")
     wording(caught.value.hint, "backends", "simulated")
