@@ -9,7 +9,7 @@ import click
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import options, output
-from kingslayer.options.click_types import NumberRange
+from kingslayer.options.click_types import in_range
 from kingslayer.text import progress
 from kingslayer.text.terminal import say
 
@@ -18,23 +18,41 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
 
 @click.command("shrink")
 @click.argument("folder", type=FOLDER)
-@click.option("--to", default=Path("regressions"), show_default=True, type=FOLDER, help="Folder for the test.")
 @click.option(
-    "--kind", default="", metavar="NAME", help="The kind of anomaly to reproduce. By default, the first in the run."
+    "--to",
+    default=Path("regressions"),
+    show_default=True,
+    type=FOLDER,
+    help="Folder to which the regression test is written.",
 )
-@options.budget("Time budget. No run starts after this time.", "10m")
-@click.option("--minutes", metavar="N", type=NumberRange(0), help="The same as --for, in minutes.")
+@click.option(
+    "--kind",
+    default="",
+    metavar="NAME",
+    help='Which kind of anomaly to reproduce, such as "stale read", if the run has several kinds. By default, the '
+    "kind of the earliest anomaly.",
+)
+@options.budget("How long to keep shrinking. After this time, no new run is started.", "10m")
+@click.option(
+    "--minutes", metavar="N", type=in_range(float, 0), help="Another way to set --for, as a number of minutes."
+)
 @options.jobs(4)
 @options.SCHEDULER
 def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jobs: int, scheduler: str) -> int:
-    """Turn an invalid run into a small regression test.
+    """Turn a run that found an anomaly into a small regression test.
 
-    FOLDER is the folder of the run, such as store/latest. shrink first repeats the faults that came just before the
-    anomaly, and varies them until the anomaly appears reliably. Then it removes the faults, nodes, clients and options
-    that are not needed, and writes what is left as a pytest test.
+    FOLDER is the folder in which that run is stored, such as store/latest.
 
-    If the anomaly never appears again, no test is written, and the exit code is 3. After Ctrl-C, the test is written
-    for the best case found so far. See docs/how-to-shrink.md.
+    The command runs the system many times. First it injects the faults that came just before the anomaly, and varies
+    them until the anomaly appears reliably. Then it removes the faults, nodes, clients and options that are not needed
+    to reproduce the anomaly. Finally it saves the reduced run as a pytest test.
+
+    If the anomaly cannot be reproduced, no test is written, and the exit code is 3. If you press Ctrl-C, the command
+    writes a test for the best reproduction that it has found so far. See docs/how-to-shrink.md.
+
+    \b
+    Example:
+      kingslayer shrink store/latest --for 30m
     """
     from kingslayer.harness.batch.shrink import run
 
@@ -70,7 +88,8 @@ def triage(folder: Path, yes: bool) -> None:
         results = decoded((folder / JSON).read_bytes(), Results, folder / JSON)
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(
-            f"{folder} has no results of a night: {error}", "give a folder such as store/latest-night"
+            f"cannot read the results of a campaign or hunt from {folder}: {error}",
+            "give a folder such as store/latest-night",
         ) from None
     path = (folder / results.known_file).resolve()
     known = [(each.key, each.signature) for each in read_known(path)]

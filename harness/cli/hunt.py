@@ -18,15 +18,22 @@ from kingslayer.text.terminal import say
 
 @click.command("hunt")
 @click.argument("system", required=False, shell_complete=complete)
-@options.budget("Time budget of the whole hunt, including shrinking.", "1h")
-@click.option("--workload", default="", metavar="NAMES", shell_complete=complete, help="Use only these workloads.")
+@options.budget("Total time for the hunt, including the time to shrink failing runs.", "1h")
+@click.option(
+    "--workload",
+    default="",
+    metavar="NAMES",
+    shell_complete=complete,
+    help="Choose only among these workloads, such as lock,register. `kingslayer workloads` lists them.",
+)
 @click.option(
     "--nemesis",
     "--faults",
     default="",
     metavar="FAULTS",
     shell_complete=complete,
-    help="Use only these faults and scenarios (ready-made schedules). `kingslayer nemeses` lists both.",
+    help="Choose only among these faults, such as partition,kill. You can also name scenarios, which are ready-made "
+    "fault schedules. `kingslayer nemeses` lists both.",
 )
 @options.of_run(
     without=("workload", "nemesis", "schedule"),
@@ -37,14 +44,15 @@ from kingslayer.text.terminal import say
     default=Path("regressions"),
     show_default=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="Folder for the regression tests.",
+    help="Folder to which the regression tests are written.",
 )
 @click.option(
     "--known",
     default=Path("known.toml"),
     show_default=True,
     type=click.Path(dir_okay=False, path_type=Path),
-    help="File of known findings, which get no test and do not fail the hunt.",
+    help="File that lists the bugs you already know about. The hunt writes no test for them, and does not fail "
+    "because of them. `kingslayer triage` adds bugs to this file.",
 )
 @options.jobs("as many as free CPU and memory allow")
 @options.SCHEDULER
@@ -53,11 +61,19 @@ from kingslayer.text.terminal import say
 def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags: Any) -> int:
     """Search a system for bugs, and write a regression test for each.
 
-    The hunt does many runs, each with a random workload, random settings and random faults. It then shrinks each new
-    finding (a suspected bug) to a pytest test. SYSTEM is as for `kingslayer run`.
+    A hunt tests the system in many runs, each with a random workload, random settings and random faults. When a run
+    finds a new anomaly, the hunt shrinks that run: it looks for a smaller run that still shows the anomaly, and saves
+    it as a pytest test.
 
-    A setting such as --nodes or --rate applies to every run. If the hunt is interrupted, the same command resumes it.
-    See docs/how-to-hunt.md.
+    SYSTEM is the software to test, such as etcd or etcd:3.5.1. `kingslayer run --help` lists the other forms.
+
+    If you give a setting such as --nodes or --rate, every run uses your value instead of a random one. To resume an
+    interrupted hunt, run the same command again. See docs/how-to-hunt.md.
+
+    \b
+    Examples:
+      kingslayer hunt etcd --for 1h
+      kingslayer hunt etcd --workload lock --nemesis partition,kill --for 20m
     """
     import msgspec
 

@@ -124,7 +124,7 @@ def run_command() -> int:
         hint = "give this process more memory (see ulimit -v), or use a smaller file or a shorter run"
         return _fail(errors.UsageError("there is not enough memory for this input", hint))
     except SystemExit as error:  # no command of kingslayer exits by itself
-        hint = "the code of a system or a workload must not end the program"
+        hint = "a system or a workload must not call sys.exit(); raise an exception instead"
         return _fail(errors.ContractError(errors.describe(error), hint))
     except BaseException as error:  # a bug: its traceback goes to a file
         import tempfile

@@ -14,7 +14,7 @@ from kingslayer.harness.cli import output
 
 def _amount(_context: click.Context, _option: click.Parameter, text: str | None) -> Fraction | None:
     if text is not None and not text.removeprefix("-").replace(".", "", 1).isdecimal():
-        raise click.BadParameter(f"{text!r} is not a number such as 100 or 99.50")
+        raise click.BadParameter(f"{text!r} is not a valid amount; write a decimal number such as 100 or 99.50")
     return None if text is None else Fraction(text)
 
 

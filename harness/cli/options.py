@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from kingslayer.harness.cli.completion import complete
+from kingslayer.options.click_types import in_range
 from kingslayer.options.limits import TOO_DEEP, cut, is_too_deep
 
 if TYPE_CHECKING:
@@ -37,22 +38,23 @@ STORE = click.option(
     default=Path("store"),
     show_default=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="Folder in which runs are stored.",
+    help="Folder in which each run's history, logs and report are stored.",
 )
 
 
 SCHEDULER = click.option(
-    "--scheduler", default="", metavar="ADDRESS", help="Distribute the runs over the workers of this dask scheduler."
+    "--scheduler",
+    default="",
+    metavar="ADDRESS",
+    help="Spread the runs over a Dask cluster. Give the address of its scheduler, such as tcp://host:8786.",
 )
 
 
 def jobs(default: int | str) -> Callable[[Command], Command]:
     """Return the flag --jobs. A `default` that is not a number says what happens without it."""
-    text = "Number of runs at a time."
-    number, shown = (default, True) if isinstance(default, int) else (None, default)
-    return click.option(
-        "--jobs", default=number, show_default=shown, metavar="N", type=click.IntRange(1, 256), help=text
-    )
+    text = f"How many runs to execute in parallel.  [default: {default}]"
+    number = default if isinstance(default, int) else None
+    return click.option("--jobs", default=number, metavar="N", type=in_range(int, 1, 256), help=text)
 
 
 def budget(text: str, default: str | None = None) -> Callable[[Command], Command]:
@@ -68,7 +70,7 @@ def budget(text: str, default: str | None = None) -> Callable[[Command], Command
         except ValueError as error:
             raise click.BadParameter(str(error)) from None
 
-    text += " Examples: 90s, 10m, 1h30m."
+    text += " Write TIME like 90s, 10m or 1h30m."
     return click.option(
         "--for", "seconds", default=default, show_default=True, metavar="TIME", callback=seconds, help=text
     )
@@ -82,7 +84,7 @@ def is_typed(name: str) -> bool:
 def either(seconds: float | None, name: str, value: T, per_second: float = 1.0) -> float | T:
     """Return the budget of --for in the unit of an older flag that means the same, or else that flag's value."""
     if seconds is not None and is_typed("seconds") and is_typed(name):
-        raise click.UsageError(f"--for and --{name.replace('_', '-')} mean the same here: give only one of them")
+        raise click.UsageError(f"--for and --{name.replace('_', '-')} set the same time limit: give only one of them")
     return value if seconds is None or is_typed(name) else seconds * per_second
 
 
@@ -144,10 +146,9 @@ def _flag(option: Option, default: Any) -> Callable[[Command], Command]:
         return declare(multiple=True, callback=pairs)
     kind: Any = option.kind if option.kind in (int, float) else str
     if option.least is not None or option.most is not None:
-        in_range: Any = click.IntRange if kind is int else click.FloatRange
-        kind = in_range(option.least, option.most)
+        kind = in_range(kind, option.least, option.most)
     if option.by_default:
-        return declare(type=kind, show_default=option.by_default)
+        return declare(type=kind, help=f"{option.help}  [default: {option.by_default}]")
     return declare(type=kind, default=default, show_default=bool(default))
 
 
@@ -162,5 +163,5 @@ def json_value(_: click.Context, __: click.Parameter, text: str | None) -> Any:
             f"{cut(text)!r} is not valid JSON; a string needs quotation marks, as in '\"a\"'"
         ) from error
     if is_too_deep(value):
-        raise click.BadParameter(f"it has {TOO_DEEP}")
+        raise click.BadParameter(f"the JSON value has {TOO_DEEP}")
     return value

@@ -14,6 +14,7 @@ import click
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
+from kingslayer.options.click_types import in_range
 from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
 from kingslayer.options.option import split_names
 from kingslayer.options.settings_files import describes_workers
@@ -26,28 +27,40 @@ from kingslayer.text.terminal import say
 @click.argument("system", required=False, shell_complete=complete)
 @options.of_run()
 @click.option(
-    "--reads", metavar="KIND", help="Consistency of reads, such as serializable. Short for --option reads=KIND."
+    "--reads",
+    metavar="KIND",
+    help="Which kind of reads the clients send, such as serializable on etcd. Short for --option reads=KIND.",
 )
 @click.option(
     "--seeds",
     metavar="N",
-    type=click.IntRange(1),
-    help="With --backend simulated or --exact: try N seeds, starting at --seed, and show the first invalid run.",
+    type=in_range(int, 1),
+    help="Repeat the run with up to N different seeds, starting at --seed, and show the first run that finds an "
+    "anomaly. Needs --backend simulated or --exact.",
 )
-@options.budget("The same as --time-limit; with --seeds, how long the whole search may take.")
+@options.budget("Another way to set --time-limit. With --seeds, it limits the total time of all runs instead.")
 @options.STORE
 @options.AS_JSON
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
 
-    \b
-    SYSTEM is one of:
-      etcd                a built-in system; `kingslayer systems` lists them
-      etcd:3.5.1          a built-in system with a version
-      FILE.toml           a description of your server; by default kingslayer.toml
-      my_module:MySystem  your own System class
+    The command starts a cluster, sends it operations from concurrent clients, and injects faults. It then checks the
+    recorded history for anomalies. The exit code is 0 if the history is valid, and 1 if it has an anomaly.
 
-    FILE.toml can also describe programs that use a lock, an election or a job queue: see docs/how-to-programs.md.
+    \b
+    SYSTEM is the software to test. It is one of:
+      etcd                a built-in system; `kingslayer systems` lists them
+      etcd:3.5.1          a specific version of a built-in system
+      FILE.toml           a file that says how to start and talk to your server
+      my_module:MySystem  a Python class of yours that starts your server
+
+    Without SYSTEM, the file kingslayer.toml in the current folder is used. A TOML file can also describe your own
+    programs that use a lock, a leader election or a job queue: see docs/how-to-programs.md.
+
+    \b
+    Examples:
+      kingslayer run etcd
+      kingslayer run etcd --workload lock --nemesis partition,kill --for 2m
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.batch import search
@@ -76,7 +89,10 @@ def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, f
     from kingslayer.harness.subjects.described import Described
 
     if typed := [name for name in ("seeds", "reads") if options.is_typed(name)]:
-        raise UsageError(f"--{typed[0]} cannot be used with the workers of {file}", "leave it out")
+        raise UsageError(
+            f"--{typed[0]} cannot be used with {file}, which tests worker programs (it has a [workers] table)",
+            f"leave out --{typed[0]}",
+        )
     given = {key: value for key, value in flags.items() if options.is_typed(key)}
     if seconds is not None:
         given["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
@@ -124,7 +140,7 @@ def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
     "--seeds",
     show_default="1; with --for, no limit",
     metavar="N",
-    type=click.IntRange(1),
+    type=in_range(int, 1),
     help="Number of runs in each row.",
 )
 @options.budget("No run starts after this time.")
@@ -158,8 +174,13 @@ def campaign(
         return _night(systems, store, as_json, flags)
     rows = campaign.plan(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
     if not rows:
-        what = f"no workload can test {', '.join(systems)}: it has none of the operations that the workloads need"
-        raise UsageError(what, "compare `kingslayer systems` with `kingslayer workloads`")
+        what = (
+            f"no workload can test {', '.join(systems)}: each workload needs operations that the system does not offer"
+        )
+        raise UsageError(
+            what,
+            "`kingslayer systems` shows what each system offers, and `kingslayer workloads` what each workload needs",
+        )
     batch, order = batch_of(rows, flags["seeds"], flags["seconds"]), [*map(combination, rows)]
     outcomes: list[Outcome] = []
     try:
@@ -201,13 +222,15 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(
-            "a night's FILE.toml cannot be combined with other files or systems",
-            "docs/how-to-night.md describes the file",
+            "a TOML file that describes a whole campaign cannot be combined with other files or systems",
+            "give only that file, and list the systems in it; see docs/how-to-night.md",
         )
     context = click.get_current_context()
     given = {each.opts[0] for each in context.command.params if options.is_typed(each.name or "")}
     if others := sorted(given - {"systems", "--for", "--jobs", "--scheduler", "--store", "--json"}):
-        raise UsageError(f"{others[0]} cannot be used with a file", f"set it in {words[0]}")
+        raise UsageError(
+            f"{others[0]} cannot be used when a file describes the campaign", f"set the option in {words[0]} instead"
+        )
     tell = partial(say, err=True)
     results = run.run_night(Path(words[0]), store, tell, flags["jobs"], flags["scheduler"], flags["seconds"])
     if as_json:

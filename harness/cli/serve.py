@@ -30,6 +30,8 @@ def serve(store: Path, host: str, port: int) -> None:
     try:
         from kingslayer.harness.serve.server import serve
     except ModuleNotFoundError as error:
-        raise UsageError(f"`kingslayer serve` needs {error.name}", install_extra("serve")) from error
+        raise UsageError(
+            f"`kingslayer serve` needs the Python package {error.name}, which is not installed", install_extra("serve")
+        ) from error
 
     serve(store, host, port, lambda address: say(f"Open {address}\nCtrl-C ends the server."))

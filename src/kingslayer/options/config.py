@@ -42,41 +42,48 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     nodes: Annotated[
         int,
         Option(
-            "Number of nodes.",
+            "Number of nodes in the cluster.",
             least=1,
             most=NODES_MAX,
-            by_default="5; 3 with --exact; with --hosts, one for each host",
+            by_default="5, or 3 with --exact, or one per host with --hosts",
             of_cluster=True,
         ),
     ] = 5
-    workload: Annotated[str, Option("What the clients do. `kingslayer workloads` lists the choices.", "NAME")] = (
-        "register"
-    )
+    workload: Annotated[
+        str,
+        Option(
+            "Which operations the clients perform, and how they are checked. `kingslayer workloads` lists the choices.",
+            "NAME",
+        ),
+    ] = "register"
     nemesis: Annotated[
         tuple[str, ...],
         Option(
-            "Faults to inject, such as partition,clock. `kingslayer nemeses` lists them. You can also give none, "
-            "all, common (partition, pause and kill), connections (faults of single TCP connections), a scenario "
-            "(a ready-made schedule, also in that list), or a TOML schedule.",
+            "Faults to inject, separated by commas, such as partition,clock. `kingslayer nemeses` lists them. There "
+            "are four shorthands: `none`, `all`, `common` (partition, pause and kill) and `connections` (faults on "
+            "individual TCP connections). You can also give the name of a scenario (a ready-made fault schedule) "
+            "from that list, or a TOML file with your own schedule.",
             "FAULTS",
             by_default="common",
             alias="faults",
         ),
     ] = ()
     time_limit_s: Annotated[
-        float, Option("How long the clients run operations.", "SECONDS", least=0.1, most=RUN_S_MAX)
+        float, Option("How long the clients send operations in a run.", "SECONDS", least=0.1, most=RUN_S_MAX)
     ] = 60.0
-    concurrency: Annotated[int, Option("Number of clients.", least=1, most=CLIENTS_MAX)] = 20
+    concurrency: Annotated[int, Option("Number of concurrent clients.", least=1, most=CLIENTS_MAX)] = 20
     rate: Annotated[
         float,
         Option(
-            "Operations per second, over all clients. 0 means no limit.", least=0, by_default="500; 100 with --exact"
+            "Operations per second, for all clients together. 0 means no limit.",
+            least=0,
+            by_default="500, or 100 with --exact",
         ),
     ] = 500.0
     op_timeout_s: Annotated[
         float,
         Option(
-            "How long a client waits for a reply. After that, the outcome is unknown (info).",
+            "How long a client waits for a reply. An operation that times out is recorded as `info` (outcome unknown).",
             "SECONDS",
             least=0.01,
             most=RUN_S_MAX,
@@ -89,16 +96,18 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             "SECONDS",
             least=0.01,
             most=RUN_S_MAX,
-            by_default="6; 3 for workloads with leases and for failpoints; less in short runs",
+            by_default="6, but less in short runs and for some workloads and faults",
         ),
     ] = 6.0
     seed: Annotated[
-        int, Option("Seed for all random choices, such as operations and faults.", by_default="a new one")
+        int, Option("Seed for all random choices, such as operations and faults.", by_default="a new random seed")
     ] = 0
     backend: Annotated[
         str,
         Option(
-            "Where nodes run: docker, netns, ssh or simulated. By default the first that works.",
+            "Where the nodes run: docker (containers), netns (Linux network namespaces), ssh (the machines in --hosts) "
+            "or simulated (a simulation in virtual time). By default, kingslayer picks one that the system "
+            "supports and that works on this machine.",
             "NAME",
             of_cluster=True,
         ),
@@ -106,14 +115,16 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     exact: Annotated[
         bool,
         Option(
-            "Run in a slow, deterministic emulator, so that a seed always gives the same history.",
+            "Run the whole cluster in a deterministic emulator (QEMU). This is slow, but the same seed always gives "
+            "the same history. Off by default.",
             of_cluster=True,
         ),
     ] = False
     hosts: Annotated[
         str,
         Option(
-            "Use your own machines as nodes, over SSH. Give their names, such as a,b,c, or a file.",
+            "Use your own machines as nodes, over SSH. Give their host names, such as a,b,c, or "
+            "a file that lists them.",
             "NAMES|FILE",
             of_cluster=True,
             is_path=True,
@@ -121,16 +132,26 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = ""
     binary: Annotated[
         str,
-        Option("Test this build of the system's server, instead of a release.", "FILE", of_cluster=True, is_path=True),
+        Option(
+            "Test this server binary, such as your own build of etcd, instead of a published release.",
+            "FILE",
+            of_cluster=True,
+            is_path=True,
+        ),
     ] = ""
     image: Annotated[
         str,
-        Option("Test the build of the system's server that is in this local Docker image.", "NAME", of_cluster=True),
+        Option(
+            "Test the server binary from this local Docker image, instead of a published release.",
+            "NAME",
+            of_cluster=True,
+        ),
     ] = ""
     upgrade_to: Annotated[
         str,
         Option(
-            "Do a rolling upgrade to this release, binary or image. This adds the fault `upgrade`.",
+            "During the run, upgrade the nodes one by one to this version, server binary or Docker image. This adds "
+            "`upgrade` to the faults.",
             "VERSION|FILE|IMAGE",
             of_cluster=True,
             is_path=True,
@@ -139,23 +160,28 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     client_processes: Annotated[
         int,
         Option(
-            "Run the clients in this many separate processes. By default they run inside kingslayer.", least=0, most=99
+            "Run the clients in this many separate processes. By default they run in kingslayer's own process.",
+            least=0,
+            most=99,
         ),
     ] = 0
     schedule: Annotated[
-        str, Option("Inject exactly the faults in this file, such as a run's schedule.json.", "FILE")
+        str,
+        Option("Inject exactly the faults that this file lists, such as the schedule.json of an earlier run.", "FILE"),
     ] = ""
     points: Annotated[
         str,
         Option(
-            "Limit failpoints (crash-point, function-point) to the file operations or Go functions that match REGEX.",
+            "The faults crash-point and function-point hit a server just as it performs a file operation or calls a Go "
+            "function. Limit them to the operations or functions whose names match REGEX.",
             "REGEX",
         ),
     ] = ""
     facets: Annotated[
         dict[str, str],
         Option(
-            "Choose one of several clients for a lock or the like. `kingslayer systems` lists the choices.",
+            "Choose which implementation of a feature to test, if the system has several. For example, etcd has "
+            "lock=native and lock=recipe. `kingslayer systems` lists the choices.",
             "NAME=VARIETY",
             singular="facet",
         ),
@@ -163,7 +189,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     options: Annotated[
         dict[str, Any],
         Option(
-            "Set an option of the workload or the system, such as fsync=off. Can be repeated.",
+            "Set an option of the workload or the system, such as fsync=off for etcd. Can be repeated.",
             "NAME=VALUE",
             singular="option",
         ),
@@ -180,7 +206,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         """
         for key, option in OPTIONS.items():
             if option.kind is float and not 0 <= (value := getattr(self, option.field)) < math.inf:
-                raise UsageError(f"the {key.replace('_', ' ')} is {value}", "give a finite number of 0 or more")
+                raise UsageError(
+                    f"the {key.replace('_', ' ')} of a run cannot be {value}", "give a finite number of 0 or more"
+                )
         if isinstance(self.nemesis, str):
             msgspec.structs.force_setattr(self, "nemesis", split_names(self.nemesis))
 
