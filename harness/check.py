@@ -89,7 +89,10 @@ def check(
     start = time.perf_counter()
     progress.begin(f"reading {name_of(path)}")
     if folder and choices != detect.NO_CHOICES:
-        raise UsageError(f"{path} is a stored run, so options for imported files do not apply", "remove them")
+        raise UsageError(
+            f"{path} is a stored run, so options for imported files do not apply",
+            "remove those options, or give a history file instead of the folder",
+        )
     choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
     if not folder:
         choices, limits = _for_files(model, choices, limits)
@@ -98,7 +101,7 @@ def check(
     if folder is None and not len(source.history.columns):
         raise HistoryError(
             f"{path}: the history has no client operations",
-            "a client's operations must have an integer as their process",
+            "an event counts as a client operation only if its `process` field is an integer",
         )
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
@@ -253,15 +256,24 @@ def export(
     from kingslayer.formats import export as formats
 
     if path == STANDARD_INPUT and output is None:
-        raise UsageError("an export of standard input needs a file name", "name the new file with --output")
+        raise UsageError(
+            "the history comes from standard input, so the exported file has no default name",
+            "name the new file with --output",
+        )
     path = _history_or_run(path)
     history = path / HISTORY if path.is_dir() else path
     unpacked = history.with_suffix("") if history.suffix in (".gz", ".bz2", ".xz") else history
     target = output or unpacked.with_suffix(formats.ending(to))
     if not output and unpacked != history and target.exists():
-        raise UsageError(f"{target}: this might overwrite the history itself", "choose another file with --output")
+        raise UsageError(
+            f"{target} already exists and may be the uncompressed history, so the export will not overwrite it",
+            "choose another file with --output",
+        )
     if target.exists() and history.exists() and target.samefile(history):
-        raise UsageError(f"{target}: this would overwrite the history itself", "choose another file with --output")
+        raise UsageError(
+            f"{target} is the input file, so the export would overwrite the history itself",
+            "choose another file with --output",
+        )
     source = load_run(path, warn) if path.is_dir() else load(history, warn, form, choices)
     formats.export(source, to, target)
     return target
@@ -280,7 +292,9 @@ def report_text(path: Path, warn: Callable[[str], None]) -> str:
         HistoryError: a file in the folder is corrupt.
     """
     if not (path / HISTORY).is_file():
-        raise UsageError(f"{path}: not the folder of a run: no {HISTORY} in it", "give a folder such as store/latest")
+        raise UsageError(
+            f"{path} is not the folder of a run: it has no {HISTORY}", "give a folder such as store/latest"
+        )
     folder = RunFolder(path)
     summary, history = folder.summary(), load_run(path, warn).history
     if summary is None:
@@ -320,8 +334,12 @@ def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
         history = RunFolder(path).history()
     if history.events[0].index or history.events[-1].index != len(history.events) - 1:  # indexes always increase
         at, index = next((at, event.index) for at, event in enumerate(history.events) if event.index != at)
-        message = f"{path / HISTORY}:{at + 1}: the index is {index} and not {at}: events are missing"
-        raise HistoryError(message, "to check a part of a history, copy it to a file outside of the folder")
+        message = (
+            f"{path / HISTORY}:{at + 1}: events are missing: this line has the index {index}, but {at} was expected"
+        )
+        raise HistoryError(
+            message, "to check a partial history, copy the file out of the run's folder, and check the copy"
+        )
     return Imported(history, detect.OWN)
 
 
@@ -340,7 +358,7 @@ def load(path: Path, warn: Callable[[str], None], form: str, choices: detect.Cho
     """
     if path.is_char_device() or path.is_block_device():
         raise UsageError(
-            f"{path}: not a regular file", "save the history in a file first, or give - for standard input"
+            f"{path} is a device, not a regular file", "save the history in a file first, or give - for standard input"
         )
     with _warnings_to(warn):
         return detect.load(path, form, choices)
@@ -358,7 +376,7 @@ def _warnings_to(warn: Callable[[str], None]) -> Iterator[None]:
 def _known(model: str, **limits: Any) -> None:
     """Check that there is a model with this name, and such a level."""
     if model in _MISSING:
-        raise UsageError(f"kingslayer does not check the model {model}", "use elle-cli for it")
+        raise UsageError(f"kingslayer has no checker for the model {model}", "check this history with elle-cli instead")
     checkers.checker_for(model, **limits)
 
 

@@ -30,7 +30,10 @@ def linearizable(name: str, **limits: Any) -> Linearizable:
     found = checkers.Linearizable(checkers.MODELS[name], **limits) if name in checkers.MODELS else None
     checker = found or checkers.checker_for(name, **limits)
     if not isinstance(checker, checkers.Linearizable):
-        raise UsageError(f"the model {name} has a checker of its own", "use checker_for")
+        raise UsageError(
+            f"the model {name} has its own checker, and does not use the linearizability checker",
+            "call checker_for() with the model's name instead",
+        )
     return checker
 
 

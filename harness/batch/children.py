@@ -91,7 +91,7 @@ class Child:
             summary = msgspec.json.decode(output, type=Summary)
         except msgspec.DecodeError:
             last = ((errors or b"").decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
-            return Outcome.of_error(self._config, f"the run ended with code {code}: {last}")
+            return Outcome.of_error(self._config, f"the run's process ended with code {code}: {last}")
         return Outcome(
             self._config, summary, is_refused=code == UsageError.exit_code, processor_s=self.process.processor_s
         )

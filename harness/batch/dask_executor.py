@@ -29,7 +29,7 @@ CONNECT_S: Final = 10.0
 POLL_S: Final = 0.1
 NO_WORKER_S: Final = 300.0
 """How long a night waits while the scheduler has no worker."""
-_RESUME: Final = "the runs so far are stored; the same command resumes the night"
+_RESUME: Final = "the finished runs are stored; run the same command again to resume"
 
 
 class DaskExecutor:
@@ -45,7 +45,9 @@ class DaskExecutor:
             from distributed import Client
             from distributed.comm import get_address_host_port
         except ImportError:
-            raise UsageError("--scheduler needs dask", install_extra("dask")) from None
+            raise UsageError(
+                "--scheduler needs the Python package dask, which is not installed", install_extra("dask")
+            ) from None
         for name in ("distributed", "distributed.client"):
             logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
         self._store, self._address, self._tell = store, address, tell
@@ -55,16 +57,18 @@ class DaskExecutor:
             get_address_host_port(address)
             self._client = Client(address, timeout=CONNECT_S, set_as_default=False)
         except OSError:
-            raise ClusterError(f"no scheduler answers at {address}", "start one with `dask scheduler`") from None
+            raise ClusterError(f"no dask scheduler answers at {address}", "start one with `dask scheduler`") from None
         except (ValueError, TypeError) as error:
-            raise UsageError(f"--scheduler {address}: {error}", "write it like tcp://host:8786") from None
+            raise UsageError(
+                f"--scheduler {address} is not a valid address: {error}", "write it like tcp://host:8786"
+            ) from None
 
     @contextmanager
     def _asking(self) -> Iterator[None]:
         try:
             yield
         except (Exception, CancelledError) as error:  # dask raises many kinds when its connection ends
-            raise ClusterError(f"the scheduler at {self._address} is no longer reachable", _RESUME) from error
+            raise ClusterError(f"the dask scheduler at {self._address} is no longer reachable", _RESUME) from error
 
     def slots(self) -> int:
         with self._asking():
@@ -75,7 +79,7 @@ class DaskExecutor:
         if slots:
             self._worked_s = time.monotonic()
         elif time.monotonic() - self._worked_s > NO_WORKER_S:
-            raise ClusterError(f"the scheduler has had no worker for {NO_WORKER_S:g} s", _RESUME)
+            raise ClusterError(f"the dask scheduler has had no worker for {NO_WORKER_S:g} s", _RESUME)
         return self._slots
 
     def run(self, config: RunConfig) -> Outcome | None:

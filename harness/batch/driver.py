@@ -59,4 +59,4 @@ def drive(
         count, errors = count + 1, errors + (kept.summary.verdict == "error")
         if is_search and errors == count == GIVE_UP_AFTER:
             what = f"the first {errors} runs all ended with an error, such as: {kept.summary.error}"
-            raise GaveUp(what, f"try one alone: {kept.config.command()}")
+            raise GaveUp(what, f"to see the error in full, run one of them by itself: {kept.config.command()}")

@@ -54,7 +54,7 @@ class Outcome(msgspec.Struct, frozen=True):
             UsageError: the run was refused.
         """
         if self.is_refused:
-            raise UsageError(self.summary.error or "", f"it was in: {self.config.command()}")
+            raise UsageError(self.summary.error or "", f"the error comes from this run: {self.config.command()}")
         return self
 
     @property

@@ -60,7 +60,7 @@ class Rerun:
                 return self._kept(outcome)
         self._output.seek(0)
         last = (self._output.read().decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
-        return Outcome.of_error(self._config, f"the test ended with code {code}, and no check says why: {last}")
+        return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last}")
 
     def _kept(self, outcome: Outcome) -> Outcome:
         """Move the run into the store, if there is one. A valid check has written no report."""

@@ -23,7 +23,10 @@ from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 
 TELL_EVERY: Final = 10
-UNREPEATABLE: Final = "the system depends on more than its seed, such as the order of a set (docs/how-to-simulate.md)"
+UNREPEATABLE: Final = (
+    "the system is not deterministic; look for behaviour that the seed does not control, such as iteration over a "
+    "set (docs/how-to-simulate.md)"
+)
 
 
 def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
@@ -54,7 +57,7 @@ def search_within(
     if not (config.exact or is_simulated(config)):
         where = f"the backend {config.backend}" if config.backend else "real clusters"
         hint = f"add --backend {SIMULATED} or --exact, or use `kingslayer campaign`"
-        raise UsageError(f"--seeds works only for simulated and exact runs, and not for {where}", hint)
+        raise UsageError(f"--seeds works only for deterministic runs (simulated or --exact), and not for {where}", hint)
     session.check_run(config)
     verdicts = Counter[str]()
     if (found := _worst(config, seeds, time.monotonic() + seconds, verdicts, observer.phase)) is None:
@@ -64,7 +67,7 @@ def search_within(
     result = session.run(config, store, Quiet(observer.warn))
     if result.summary.verdict == "valid" and not result.summary.interrupted:
         why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
-        what = f"seed {config.seed} was valid when it was repeated, but not the first time: {why}"
+        what = f"seed {config.seed} gave a valid run when it was repeated, but its first run was not valid: {why}"
         raise ContractError(what, UNREPEATABLE)
     if [each.summary for each in result.summary.anomalies] != [each.summary for each in summary.anomalies]:
         observer.warn(f"seed {config.seed} gave different anomalies when it was repeated: {UNREPEATABLE}")

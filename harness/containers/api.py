@@ -42,7 +42,10 @@ class Containers:
             ClusterError: the Docker engine cannot be used.
         """
         if not isinstance(project, str) or not isinstance(label, str):
-            raise UsageError("project and label must be strings", 'such as project="shop" or label="tier=db"')
+            raise UsageError(
+                "the arguments project and label of containers() must be strings",
+                'write, for example, project="shop" or label="tier=db"',
+            )
         words = [name_of(each) for each in names]
         return Chosen(_briefly(lambda: find.running_now(words, project, label)), self._faults)
 
@@ -96,7 +99,10 @@ class Chosen:
         """Set the time of day ahead for all processes, or back if `offset_s` is negative."""
         _check_range("offset_s", offset_s, -CENTURY_S // 2, CENTURY_S)
         if abs(offset_s) < 0.01:
-            raise UsageError(f"offset_s={offset_s!r} is too small to measure", "give at least 0.01, ahead or back")
+            raise UsageError(
+                f"offset_s={offset_s!r} is too small: kingslayer could not verify such a small clock shift",
+                "give 0.01 or more, or -0.01 or less",
+            )
         return self._fault("clock", processes.clock(self._containers, offset_s))
 
     def _on_links(self, name: str, others: Chosen | None, effects: PacketEffects) -> ContainerFault:
@@ -104,7 +110,10 @@ class Chosen:
         if others is None:
             return self._fault(name, link_fault(these, these if len(these) > 1 else [], effects))
         if not isinstance(others, Chosen):
-            raise UsageError(f"{name}() cannot take {others!r} as the other side", 'write others=containers("api")')
+            raise UsageError(
+                f"the argument others of {name}() must come from containers(), but it is {others!r}",
+                'write, for example, others=containers("api")',
+            )
         return self._fault(name, link_fault(these, others._containers, effects))  # noqa: SLF001 # of this class
 
     def _fault(self, name: str, steps: Steps) -> ContainerFault:
@@ -128,7 +137,10 @@ class ContainerFault:
 
     def __enter__(self) -> dict[str, Any]:
         if self._thread.ident is not None:
-            raise UsageError("a fault can be used in only one `with` block", f"call {self._name}() again")
+            raise UsageError(
+                "a fault can be used in only one `with` block",
+                f"call {self._name}() again to get a new fault for each block",
+            )
         self._thread.start()
         try:
             return _briefly(self._verified.result)
@@ -144,7 +156,10 @@ class ContainerFault:
     def close(self) -> None:
         """Heal the fault if it is still active. Raise UsageError if it never was: the test has proved nothing."""
         if self._thread.ident is None:
-            raise UsageError(f"{self._name}() was never injected", f"write `with containers(…).{self._name}():`")
+            raise UsageError(
+                f"{self._name}() was never injected, because it was not used in a `with` statement",
+                f"write `with containers(…).{self._name}():`",
+            )
         if not self._left.done():
             self.__exit__(None)
 
@@ -184,8 +199,10 @@ def name_of(given: Any) -> str:
     found = getattr(wrapped, "id", None) or getattr(wrapped, "ID", None)  # ID: from DockerCompose.get_container
     if not isinstance(found, str):
         raise UsageError(
-            f"this {type(given).__name__} is neither a name nor a started container",
-            'give each one by itself, such as containers("db", "api"); start an object of testcontainers first',
+            f"containers() got an object of type {type(given).__name__}, which is neither a name "
+            "nor a started container",
+            'pass each container as a separate argument, such as containers("db", "api"); start a testcontainers '
+            "object before you pass it",
         )
     return found
 

@@ -104,14 +104,20 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
         UsageError: nothing is given, nothing fits, or a name has several meanings.
     """
     if not (names or project or label):
-        raise UsageError("containers() needs a name, a project or a label", 'such as containers("db", "api")')
+        raise UsageError(
+            "containers() needs a name, a project or a label", 'write, for example, containers("db", "api")'
+        )
     up = [each for each in up if engine_runs.LABEL not in each.labels]
     labels = filter(None, [project and f"{PROJECT}={project}", label])
     fitting = up
     for key, has_value, value in (each.partition("=") for each in labels):
         fitting = [each for each in fitting if key in each.labels and (not has_value or each.labels[key] == value)]
     where = (project and f" in the project {project!r}") + (label and f" with the label {label!r}")
-    hint = f"start it, or choose from: {_list(up)}" if up else "no container runs: start yours first"
+    hint = (
+        f"start the container, or choose a running one: {_list(up)}"
+        if up
+        else "start your containers first; none is running"
+    )
     regular = [each for each in fitting if each.labels.get(ONE_OFF) != "True"]  # not those of `compose run`
     if not names:
         if not regular:
@@ -124,7 +130,10 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
         if not found:
             raise UsageError(f"no container or compose service {name!r} is running{where}", hint)
         if len({(each.labels.get(PROJECT), each.labels.get(SERVICE)) for each in found.values()}) > 1:
-            raise UsageError(f"{name!r} is ambiguous: {_list([*found.values()])}", "add project=…, or give an id")
+            raise UsageError(
+                f"{name!r} is ambiguous, because it matches several containers: {_list([*found.values()])}",
+                "add project=… to choose a compose project, or give a container id",
+            )
         chosen |= found
     return list(chosen.values())
 
@@ -146,7 +155,10 @@ def running(containers: list[Container]) -> list[Container]:
     """
     for each in containers:
         if each.state != "running":
-            hint = f"begin other faults before pause() or kill(); if it has crashed, see `docker logs {each.name}`"
+            hint = (
+                "to combine faults, start the others before pause() or kill(); if the container has crashed, see "
+                f"`docker logs {each.name}`"
+            )
             raise FaultError(f"{each.name} is {each.state}, and a fault needs a running container", hint)
     return containers
 
@@ -161,5 +173,6 @@ def require_same_start(before: Sequence[Container], now: Sequence[Container]) ->
     for old, new in zip(before, now, strict=True):
         if not same_start(old, new):
             raise FaultError(
-                f"the fault did not last: {old.name} has exited or restarted", f"see `docker logs {old.name}`"
+                f"the fault did not last until the end of its `with` block, because {old.name} has exited or restarted",
+                f"see `docker logs {old.name}`",
             )

@@ -33,9 +33,13 @@ async def helper(name: str, options: Sequence[str], parts: Sequence[str]) -> Asy
         agent = await AgentConnection.open(argv, f"the helper of {name}")
     except AgentGone as error:
         if "is already in use" in error.message:
-            hint = "end that one first: a container takes one fault of its links and one of its clock at a time"
-            raise UsageError(f"{name} already has a fault of this kind", hint) from None
-        raise ClusterError(error.message.splitlines()[0], "see the engine's log (journalctl -u docker)") from None
+            hint = (
+                "end the active fault first: a container can have only one network fault and one clock fault at a time"
+            )
+            raise UsageError(f"{name} already has an active fault of the same kind", hint) from None
+        raise ClusterError(
+            error.message.splitlines()[0], "see the Docker engine's log (journalctl -u docker)"
+        ) from None
     try:
         yield await RemoteNode(name, EVERY_ADDRESS, "/var/lib/kingslayer", agent).setup([], ["guest", *parts])
     finally:

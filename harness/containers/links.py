@@ -72,11 +72,17 @@ def check_network(container: Container) -> None:
     if mode == "host":
         raise UsageError(f"{name} uses the host's network, so the fault would hit the host", "use a bridge network")
     if mode.startswith("container:"):
-        raise UsageError(f"{name} uses the network of another container", f"choose that one: {mode.partition(':')[2]}")
+        raise UsageError(
+            f"{name} uses the network of another container, so it cannot have a network fault of its own",
+            f"inject the fault into that container instead: {mode.partition(':')[2]}",
+        )
     if container.ipv6:
         raise UsageError(f"{name} has an IPv6 address, and faults act only on IPv4", "use a network without IPv6")
     if not container.addresses:
-        raise UsageError(f"{name} is on no network", "leave it out, or connect it to one")
+        raise UsageError(
+            f"{name} is on no network, so a network fault cannot affect it",
+            "leave this container out, or connect it to a Docker network",
+        )
 
 
 def links_between(these: Sequence[Container], those: Sequence[Container]) -> dict[str, list[Link]]:
@@ -91,10 +97,15 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
             links.setdefault(network, set()).update([(one.name, other.name), (other.name, one.name)])
     if not links:
         names = ", ".join(dict.fromkeys(each.name for each in (*these, *those)))
-        raise UsageError(f"there is no link between {names}", "choose different containers that share a network")
+        raise UsageError(
+            f"there is no network link between {names} for the fault to act on",
+            "choose at least two different containers that share a Docker network",
+        )
     linked = {name for each in links.values() for name, _ in each}
     if these == those and (alone := [each.name for each in these if each.name not in linked]):
-        raise UsageError(f"{alone[0]} shares no network with the other containers", "leave it out")
+        raise UsageError(
+            f"{alone[0]} shares no network with the other containers", "leave this container out of the fault"
+        )
     return {network: sorted(links[network]) for network in sorted(links)}
 
 

@@ -64,10 +64,13 @@ def check_kill(target: Container, up: Sequence[Container]) -> None:
     for other in up:
         if any(target.is_called(mode.partition("container:")[2]) for mode in (other.network_mode, other.pid_mode)):
             if engine_runs.LABEL in other.labels:
-                raise UsageError(f"a kill of {target.name} would end its other fault", "end that first, or use pause()")
+                raise UsageError(
+                    f"killing {target.name} would also end the other fault that is active on this container",
+                    "end the other fault first, or use pause() instead of kill()",
+                )
             raise UsageError(
-                f"a kill of {target.name} would break {other.name}, which shares its network or processes",
-                "use pause()",
+                f"killing {target.name} would break {other.name}, which shares its network or PID namespace",
+                "use pause() instead of kill()",
             )
 
 
@@ -77,8 +80,9 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
     for each in targets:
         if each.id[:SHORT_ID] == socket.gethostname():
             raise UsageError(
-                f"this test runs in {each.name}, so it would stop itself, and could not heal the fault",
-                "choose the others by name",
+                f"this test itself runs in the container {each.name}, so the fault would stop the test, "
+                "and nothing could heal it",
+                "name only the other containers in containers(…)",
             )
     guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(each.id for each in targets)])
     open_programs.add(guard)
@@ -94,7 +98,10 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
         await wait_for(state, f"the {inject} did not take effect")
         yield {each.name: state for each in targets}
         if wrong := await others_than(state):
-            raise FaultError(f"the {inject} did not last: {'; '.join(wrong)}", "see what changed it: `docker events`")
+            raise FaultError(
+                f"the {inject} did not last until the end of its `with` block: {'; '.join(wrong)}",
+                "run `docker events` to see what changed the container's state",
+            )
     finally:
         await guard.close(CLOSE_TIMEOUT_S)
         open_programs.discard(guard)
@@ -112,8 +119,9 @@ async def clock(chosen: Sequence[Container], offset_s: float) -> AsyncIterator[d
     for each in targets:
         if each.pid_mode:
             raise UsageError(
-                f"{each.name} shares the processes of {each.pid_mode}, so the fault would hit those, too",
-                "start it without --pid",
+                f"{each.name} shares its PID namespace with {each.pid_mode}, so the clock fault would also hit "
+                "processes outside the container",
+                "start the container without --pid",
             )
     images.ensure()
     async with AsyncExitStack() as stack:

@@ -19,10 +19,13 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
         return None
     if config.hosts or config.backend not in ("", "netns"):
         other = "--hosts" if config.hosts else f"--backend {config.backend}"
-        raise UsageError(f"--exact runs the nodes in an emulated machine, so it cannot use {other}", "give one of them")
+        raise UsageError(
+            f"--exact runs the nodes in an emulated machine, so it cannot use {other}",
+            f"leave out either --exact or {other}",
+        )
     if "netns" not in system.backends:
         what = f"--exact needs the backend netns, and {config.system} does not run on it"
-        raise UsageError(what, "leave out --exact; a simulated run is exact without it")
+        raise UsageError(what, "leave out --exact; a simulated run is already deterministic")
     from kingslayer.harness.exact import tools
 
     tools.require_host()

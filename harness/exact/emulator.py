@@ -71,7 +71,7 @@ def identity() -> str:
     """Return the version of QEMU, and a hash of its program, its firmware and its options."""
     files = tools.files_of(tools.QEMU)
     program = tools.command("qemu-system-x86_64")
-    version = tools.call([*program, "--version"], "QEMU tell its version").split()[3]
+    version = tools.call([*program, "--version"], "QEMU's version string").split()[3]
     sums = [sha256(Path(program[-1])), sha256(find(files, "usr/share/seabios/bios-256k.bin")), *_OPTIONS]
     return f"{version} ({hashlib.sha256(' '.join(sums).encode()).hexdigest()[:12]})"
 
@@ -80,8 +80,8 @@ def require_memory(meminfo: Path = Path("/proc/meminfo")) -> None:
     """Raise ClusterError if this host has too little free memory for a guest."""
     free_mb = int(meminfo.read_text().partition("MemAvailable:")[2].split()[0]) >> 10
     if free_mb < FREE_MB_MIN:
-        what = f"an exact run needs {FREE_MB_MIN:,} MB of free memory, and this machine has {free_mb:,} MB"
-        raise ClusterError(what, "end other programs, or do fewer runs at a time")
+        what = f"a run with --exact needs {FREE_MB_MIN:,} MB of free memory, and this machine has {free_mb:,} MB"
+        raise ClusterError(what, "close other programs, or do fewer runs in parallel")
 
 
 class Guest:
@@ -149,15 +149,17 @@ class Guest:
             self._socket.sendall(json.dumps({"execute": command, "arguments": arguments}).encode())
             for answer in map(json.loads, self._answers):
                 if "error" in answer:
-                    raise self._failure(f"QEMU refuses {command}: {answer['error']['desc']}")
+                    raise self._failure(
+                        f"the emulator (QEMU) rejected the command {command}: {answer['error']['desc']}"
+                    )
                 if "return" in answer:
                     return answer["return"]
-        raise self._failure("QEMU does not answer")
+        raise self._failure("the emulator (QEMU) closed its control connection without answering")
 
     def monitor(self, line: str) -> None:
         """Do a command of QEMU's monitor that prints only errors."""
         if told := self.ask("human-monitor-command", **{"command-line": line}).strip():
-            raise self._failure(f"QEMU refuses {line}: {told}")
+            raise self._failure(f"the emulator (QEMU) rejected the monitor command {line}: {told}")
 
     def is_running(self) -> bool:
         """Return False if the guest stands still."""
@@ -170,14 +172,16 @@ class Guest:
             ClusterError: it has ended, hangs, or has run out of memory.
         """
         if b"Out of memory" in os.pread(self._console.fileno(), CONSOLE_BYTES, 0):
-            hint = "use fewer nodes or a shorter run: the guest's memory also holds the nodes' files"
-            raise ClusterError(f"the guest has used up its {MEMORY_MB:,} MB of memory", hint)
+            hint = "use fewer nodes or a shorter run: the nodes' files are also kept in that memory"
+            raise ClusterError(f"the emulated machine for --exact has used up its {MEMORY_MB:,} MB of memory", hint)
         if said != self._said:
             self._said, self._heard = said, (time.monotonic(), self.cpu_s())
         elif (code := self._process.poll()) is not None:
-            raise self._failure("QEMU was killed" if code < 0 else "the guest has ended")
+            raise self._failure(
+                "the emulator (QEMU) was killed" if code < 0 else "the emulated machine shut down unexpectedly"
+            )
         elif time.monotonic() > self._heard[0] + SILENT_S or self.cpu_s() > self._heard[1] + SILENT_CPU_S:
-            raise self._failure("the guest hangs")
+            raise self._failure("the emulated machine for --exact has stopped responding")
 
     def cpu_s(self) -> float:
         """Return the CPU time of QEMU."""
@@ -229,7 +233,10 @@ def _boot(parts: Base, memory: Path, state: Path) -> None:
     with progress("booting the guest, once for this image"), contextlib.ExitStack() as stack:
         memory.touch()
         os.truncate(memory, MEMORY_MB << 20)
-        tools.call([*tools.command("qemu-img"), "create", "-q", "-f", "qcow2", state, "1M"], "the guest's state")
+        tools.call(
+            [*tools.command("qemu-img"), "create", "-q", "-f", "qcow2", state, "1M"],
+            "the emulated machine's state file",
+        )
         guest = Guest(stack, parts, memory, stack.enter_context(state.open("r+b")))
         guest.ask("cont")
         while guest.is_running():

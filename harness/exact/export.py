@@ -68,7 +68,7 @@ def unpack(path: Path, folder: Path) -> replay.Stored:
                     _take(archive, member, folder, partial)
                 file.read()  # gzip checks its sum at the end
             if missing := [name for name in FILES if not (folder / name).exists()]:
-                raise ValueError(f"it lacks {missing[0]}")
+                raise ValueError(f"the archive lacks {missing[0]}")
         except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError, ValueError) as error:
             hint = f"get a new copy; `kingslayer export RUN --to {FORMAT}` writes one"
             raise HistoryError(f"{path} is damaged, or is not an export of an exact run: {error}", hint) from None
@@ -78,7 +78,7 @@ def unpack(path: Path, folder: Path) -> replay.Stored:
 def _take(archive: tarfile.TarFile, member: tarfile.TarInfo, folder: Path, partial: Path) -> None:
     is_image = re.search(images.NAME, member.name)
     if not (is_image or member.name in FILES) or not member.isreg() or member.size > images.SLOT_BYTES:
-        raise ValueError(f"it has {member.name[:80]!r}")
+        raise ValueError(f"the archive has an unexpected or oversized entry, {member.name[:80]!r}")
     if is_image and images.cached(member.name):
         return
     content = archive.extractfile(member)

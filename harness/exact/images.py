@@ -84,7 +84,7 @@ def keep(path: Path, expected: str = "") -> str:
         name = hashlib.file_digest(file, "sha256").hexdigest()
     size = path.stat().st_size
     if expected not in ("", f"{name}-{size}"):
-        raise ValueError(f"the image {expected[:12]} has another hash")
+        raise ValueError(f"the content of the disk image {expected[:12]} does not match its checksum")
     os.truncate(path, max(size, SLOT_BYTES))
     path.rename(folder() / f"{name}-{size}")
     return f"{name}-{size}"
@@ -133,7 +133,9 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
         size = sum(each.stat().st_size for each in files.values() if isinstance(each, Path))
         if size > SLOT_BYTES * 0.9:
             raise UsageError(
-                f"{what} would have {size >> 20:,} MB", f"the limit for an exact run is {SLOT_BYTES >> 20:,} MB"
+                f"the disk image with {what} would be too large for --exact: its files take {size >> 20:,} MB",
+                "use fewer or smaller files, or leave out --exact; a whole image is limited to "
+                f"{SLOT_BYTES >> 20:,} MB",
             )
         _stage(files, root)
         if compiled:

@@ -113,7 +113,7 @@ class GuestProgram:
         while not self._lines:
             if self._is_stopped:  # a guest needs no healing, and would take long for it
                 if not self._has_history:
-                    raise Interrupted("stopped before the first second of the run was over")
+                    raise Interrupted("the run was stopped within its first second, so there is no history to check")
                 return messages.encode(messages.Recorded(is_stopped=True, failure=None))
             if not self._read():
                 if self._is_wanted and not self._guest.is_running():

@@ -60,8 +60,11 @@ def read(path: Path) -> Stored:
     if not path.is_dir() or (record := folder.record()) is None:
         raise UsageError(f"{path} is not the folder of a run", "give a folder such as store/latest")
     if not record.config.exact:
-        hint = f"repeat its faults with `{record.config.command()}`; only a run with --exact repeats its history"
-        raise UsageError(f"{path} is not an exact run", hint)
+        hint = (
+            f"inject the same faults again with `{record.config.command()}`; that gives a new run "
+            "with a different history"
+        )
+        raise UsageError(f"{path} is not an exact run (a run with --exact), so it cannot be replayed", hint)
     try:
         with folder.open(EXACT) as file, folder.open(HISTORY) as history:
             inputs = decoded(file.read(), Inputs, path / EXACT)
@@ -82,9 +85,10 @@ def require_images(stored: Stored) -> None:
             if all(map(os.path.exists, (*stored.job.server_files, *stored.job.user_files))):
                 place.parts_of(stored.job, base)
     if missing := _missing(stored):
-        hint = "where the run was made, use `kingslayer export RUN --to exact`, and replay that file"
+        hint = "on the machine that did the run, use `kingslayer export RUN --to exact`, and replay the exported file"
         raise UsageError(
-            f"the emulator's disks are not cached, and their files are missing or have changed: {'; '.join(missing)}",
+            "the run's disk images are not in the cache, and cannot be rebuilt because these parts are missing or "
+            f"have changed: {'; '.join(missing)}",
             hint,
         )
 
@@ -113,7 +117,8 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
     observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
     if (qemu := emulator.identity()) != stored.inputs.qemu:
         observer.warn(
-            f"the replay may differ, because QEMU does: the run used {stored.inputs.qemu}, and this is {qemu}"
+            "the replay may differ, because the QEMU version differs: the run used "
+            f"{stored.inputs.qemu}, and this is {qemu}"
         )
     sandbox = _Again(msgspec.structs.replace(stored.inputs, qemu=qemu), until_s)
     sandbox.enter()
@@ -127,7 +132,9 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
     with result.folder.open(HISTORY) as file:
         again = file.read()
     if result.summary.interrupted and not (result.folder.path / frozen.FOLDER).exists():
-        raise interrupt.Interrupted("the replay was stopped, so it was not compared")
+        raise interrupt.Interrupted(
+            "the replay was stopped early, so its history was not compared with the original run"
+        )
     return result, compare(original, recorded(again), is_same_qemu=qemu == stored.inputs.qemu, until_s=until_s)
 
 
@@ -164,10 +171,17 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
 
 def _parted(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
     texts = ["the end" if line is None else cut(line.decode(errors="replace"), 200) for line in (was, now)]
-    what = f"the replay diverges from the run at event {index}: it has {texts[1]}, and the run has {texts[0]}"
+    what = (
+        f"the replay diverges from the run at event {index}: the replay has {texts[1]}, but the "
+        f"original run has {texts[0]}"
+    )
     if not is_same_qemu:
         return UsageError(what, "the run used another version of QEMU; do a new run with --exact")
-    return InternalError(what, "this is a bug in kingslayer, not in the system; please report it with an export")
+    return InternalError(
+        what,
+        "this is a bug in kingslayer, not in the system; please report it, and attach the file from `kingslayer "
+        "export RUN --to exact`",
+    )
 
 
 def _last(lines: list[bytes]) -> Op:
@@ -203,6 +217,6 @@ class _Judged(Subject):
         return criteria(record)
 
     def running(self, *args: Any, **kwargs: Any) -> NoReturn:
-        raise AssertionError("the guest runs it")
+        raise AssertionError("a replay runs its subject inside the emulated machine, never in this process")
 
     client = generator = running

@@ -70,7 +70,10 @@ def files_of(part: Server) -> Path:
     try:
         return ensure(part)
     except ClusterError as error:
-        raise ClusterError(error.message, "exact runs need a mirror of Debian once; see `kingslayer doctor`") from None
+        raise ClusterError(
+            error.message,
+            "the first run with --exact needs a Debian mirror to download its tools; see `kingslayer doctor`",
+        ) from None
 
 
 def command(name: str) -> list[str]:
@@ -89,4 +92,7 @@ def call(argv: Sequence[str | Path], what: str) -> str:
     try:
         return run(what, [*map(str, argv)], cwd=Path("/"), env={"PYTHONHASHSEED": "0"})
     except SourceError as error:
-        raise ClusterError(f"cannot make {error}", "free some space, or set XDG_CACHE_HOME to another folder") from None
+        raise ClusterError(
+            f"cannot prepare the emulator for --exact: failed to produce {error}",
+            "free some space, or set XDG_CACHE_HOME to another folder",
+        ) from None

@@ -62,7 +62,7 @@ class SandboxedRun(Run):
         recorded = await self._follow()
         record = self.folder.record()
         if not isinstance(recorded, Recorded) or record is None:
-            raise InternalError("the sandbox has ended a run that it has not recorded")
+            raise InternalError("the sandbox process reported the end of the run, but sent no record of the run")
         self.stop.error = None if recorded.failure is None else self._local(recorded.failure).error()
         if recorded.is_stopped:
             self.stop.set()
@@ -97,14 +97,19 @@ class SandboxedRun(Run):
                 case Recorded() | Ended():
                     return message
         if self.stop.is_set():
-            raise Interrupted("stopped before there was a verdict")
-        what = f"the sandbox of the run has ended: {self._program.last_words() or 'it said nothing'}"
-        raise ClusterError(what, "find out what ended it, such as a lack of memory, then run again")
+            raise Interrupted("the run was stopped before there was a verdict")
+        what = (
+            "the sandbox process that executes the run exited unexpectedly: "
+            f"{self._program.last_words() or 'it printed no error'}"
+        )
+        raise ClusterError(what, "check whether the process was killed, for example for lack of memory, then run again")
 
     def _write(self, piece: Piece) -> None:
         name = PurePosixPath(piece.name)
         if name.is_absolute() or ".." in name.parts:
-            raise InternalError(f"the sandbox has sent {piece.name!r}, which is not a file of a run")
+            raise InternalError(
+                f"the sandbox process sent the file {piece.name!r}, whose path is outside the run's folder"
+            )
         if piece.offset:
             self.folder.append(piece.name, piece.data)
         else:

@@ -90,7 +90,7 @@ class _Sender(logging.Handler):
         self.warn(record.getMessage())
 
     def verdict(self, result: Result) -> None:
-        raise AssertionError("the caller judges the run")
+        raise AssertionError("the sandbox never gets a verdict: the process that started it checks the history")
 
     def files(self) -> None:
         """Send the files that have changed. The history only grows; any other file is replaced as a whole."""

@@ -41,7 +41,10 @@ class DescribedWorkers:
         except HarnessError as error:
             raise pytest.UsageError(str(error)) from None
         if config.option.cluster_matrix:
-            raise pytest.UsageError(f"--cluster-matrix cannot be used with the workers of {file}")
+            raise pytest.UsageError(
+                f"--cluster-matrix cannot be used with {file}, which tests worker programs (it has a [workers] "
+                "table): leave out the option"
+            )
 
     def pytest_collect_file(self, file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
         """Collect the description."""

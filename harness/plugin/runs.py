@@ -27,7 +27,7 @@ from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.options.config import OPTIONS, RunConfig
 
-_SIMULATE: Final = f'add backend="{SIMULATED}", or choose the cluster by options of pytest'
+_SIMULATE: Final = f'add backend="{SIMULATED}", or configure the shared cluster with the --cluster options of pytest'
 
 
 class RunWorkload:
@@ -88,7 +88,8 @@ class RunWorkload:
             return self._simulate(config, system or config.system, seeds)
         fixed = [key for key, value in values.items() if value and OPTIONS[key].of_cluster]
         if fixed := [*fixed, *["system"] * bool(system), *["seeds"] * (seeds != 1)]:
-            raise UsageError(f"only simulated runs can choose their own {' and '.join(fixed)}", _SIMULATE)
+            what = f"a test can set {' and '.join(fixed)} only for a simulated run"
+            raise UsageError(f"{what}, because all other tests share one cluster", _SIMULATE)
         return self._run(suited(config), self._on_cluster, self._replay())
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:

@@ -115,7 +115,10 @@ class ClusterSession:
         try:
             session = Session.open(self._asked, Log())
         except HarnessError as error:
-            pytest.skip(f"the fixture cluster must reach the nodes, which run_workload need not: {error.message}")
+            pytest.skip(
+                "the `cluster` fixture needs direct network access to the nodes (run_workload "
+                f"does not): {error.message}"
+            )
         self._cluster.close()
         self._session, self.config = session, session.fill(self._asked)
         parts = self._parts.difference(session.backend.lacks)
@@ -138,7 +141,14 @@ class ClusterSession:
         for name in () if self._chosen or self._matrix else scenarios.FILES:
             scenario = scenarios.shipped(name)
             if why := why_unfit(scenario, system, self.config.nodes, fitting, self._impossible):
-                found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"{name} does not fit: {why}")))
+                found.append(
+                    pytest.param(
+                        "",
+                        name,
+                        id=name,
+                        marks=pytest.mark.skip(f"the scenario {name} does not fit this cluster: {why}"),
+                    )
+                )
             else:
                 found += [pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, fitting)]
         return found

@@ -22,7 +22,7 @@ from kingslayer.workloads import suite
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
 _NOT_PLAYED: Final[dict[Cause | None, str]] = {
-    Cause.FAULT_MISSED: "this did not happen: {goal}",
+    Cause.FAULT_MISSED: "the situation that it needs did not occur: {goal}",
     Cause.TOO_FEW_OPERATIONS: "too few operations succeeded within its short timeouts",
 }
 
@@ -49,7 +49,7 @@ class RunShipped(RunWorkload):
             if scenario is None or error.cause not in _NOT_PLAYED:
                 raise
             why = _NOT_PLAYED[error.cause].format(goal=scenario.facts.reaches)
-            pytest.skip(f"{config.nemesis[0]} has not looked for its mistake: {why}")
+            pytest.skip(f"the scenario {config.nemesis[0]} could not test for the bug that it targets: {why}")
 
     def _known(self, result: Result) -> str:
         summary = result.summary

@@ -102,7 +102,10 @@ def judge(
     causes = [verdict.cause, *(each.cause for each in problems), Cause.INTERRUPTED if interrupted else Cause.UNDECIDED]
     if status == "valid" and not counts.ok:
         status, causes = "unknown", [*causes, Cause.TOO_FEW_OPERATIONS]
-        remarks = (f"none of {counts.invoke} operations has an answer that counts, so nothing can be said", *remarks)
+        remarks = (
+            f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict",
+            *remarks,
+        )
     return Summary(
         verdict=status,
         cause=None if status in ("valid", "invalid") else gravest(causes),
@@ -221,7 +224,10 @@ def _all_missed(history: History) -> list[Problem]:
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
     if any(isinstance(value, dict) and "within_s" in value for value in waits):
-        message = "no fault reached its point; sites.json in the run's folder lists the sites that the servers visited"
+        message = (
+            "no server reached a failpoint that a fault was waiting for; sites.json in the run's folder lists the "
+            "failpoints that the servers did reach"
+        )
     else:
         message = "none of the planned faults could be injected"
     return [Problem(Cause.FAULT_MISSED, message)]
@@ -249,7 +255,7 @@ def _lost(history: History) -> list[str]:
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
             late, nodes = op.value.get("late"), op.value.get("nodes")
             if isinstance(late, list) and late and len(late) == nodes:
-                return ["no node served after the last fault was healed; see the logs of the nodes"]
+                return ["no node served requests after the last fault was healed; see the logs of the nodes"]
     return []
 
 
@@ -271,7 +277,9 @@ def _without_status(history: History) -> list[str]:
         return []
     last = {op.node: op.type for op in events if op.f == STATUS and op.type != "invoke"}
     silent = [str(node) for node, outcome in last.items() if outcome != "ok"]
-    reason = f"the status of {', '.join(silent)} is unknown, so a second leader could not be seen: status raised"
+    reason = (
+        f"the status of {', '.join(silent)} is unknown, so a second leader would have gone unnoticed: status raised"
+    )
     return [f"{reason} {mistakes[0]}"] if silent else []
 
 

@@ -105,8 +105,9 @@ class Recorder:
         except (TypeError, ValueError, OverflowError, RecursionError) as reason:
             del buffer[size:]
             raise ContractError(
-                f"{f} {kind} of process {process} has a value that is not JSON: {reason}",
-                "use None, bool, int, float, str, list and dict for keys, values and results of a client",
+                f"the {kind} event of the operation {f} (process {process}) has a value that cannot be "
+                f"stored as JSON: {reason}",
+                "a client may use only None, bool, int, float, str, list and dict in keys, values and results",
             ) from reason
         buffer += b"\n"
         self._index += 1
@@ -191,4 +192,4 @@ def _require_json(value: Any) -> None:
         if not isfinite(value):
             raise ValueError(f"{value} is not a JSON number")
     elif type(value) not in _PLAIN and not isinstance(value, int | str):
-        raise TypeError(f"{value!r} is a {type(value).__name__}")
+        raise TypeError(f"{value!r} has the unsupported type {type(value).__name__}")

@@ -150,7 +150,9 @@ class RunFolder:
             with open_regular(path) as file:
                 data = file.read()
         except OSError as error:
-            raise HistoryError(f"{path}: {error.strerror}", "give the folder of a run, such as store/latest") from error
+            raise HistoryError(
+                f"cannot read {path}: {error.strerror}", "give the folder of a run, such as store/latest"
+            ) from error
         with self._blaming_a_later_release():
             history = History.decode(data + self._missing_end(data), path)
         if later := self._later_release():
@@ -193,7 +195,9 @@ class RunFolder:
             reason = error.strerror if isinstance(error, OSError) else error
             with self._blaming_a_later_release():
                 raise HistoryError(
-                    f"cannot read {path}: {reason}", "if the file was edited, correct it; the history may be intact"
+                    f"cannot read {path}: {reason}",
+                    "if you edited this file, undo the edit; the run's history is a separate file, "
+                    "and may still be intact",
                 ) from error
 
     def _head(self) -> dict[str, Any]:
@@ -211,7 +215,9 @@ class RunFolder:
         except HistoryError as error:
             if not later:
                 raise
-            message = f"the run is newer than this kingslayer: {later} wrote it, and this is {VERSION}"
+            message = (
+                f"the run is newer than this kingslayer: version {later} wrote it, and version {VERSION} cannot read it"
+            )
             raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
 
     def _missing_end(self, history: bytes) -> bytes:

@@ -99,8 +99,11 @@ class Worker:
             ContractError: the client ignored CUTS_MAX cancellations.
         """
         if self._cuts == CUTS_MAX:
-            message = f"a client of {self._node} ignores cancellation: {CUTS_MAX} times after its timeout"
-            raise ContractError(message, f"let asyncio.CancelledError pass through its method {self._method}")
+            message = (
+                f"a client of {self._node} ignores cancellation: its operation timed out, and kept running after it "
+                f"was cancelled {CUTS_MAX} times"
+            )
+            raise ContractError(message, f"do not swallow asyncio.CancelledError in the client's method {self._method}")
         self._cuts += 1
         self.deadline_ns = now_ns + int(CUT_AGAIN_S * SECOND_NS)
         assert self._task is not None
@@ -363,7 +366,10 @@ class Drive:
             if found is None:
                 break
             if type(found) is not Call:
-                raise ContractError(f"a generator returned {found!r}", "a source returns a Call, a Wait or None")
+                raise ContractError(
+                    f"the workload's generator returned {found!r} instead of an operation",
+                    "make the generator return a Call, a Wait or None",
+                )
             if found.f == INJECT:
                 self.routes.is_disturbed = True
             listeners = context.on_end
@@ -389,7 +395,8 @@ class Drive:
         self._stuck += seconds is None
         if self._stuck == self._busy:
             raise ContractError(
-                "all clients are waiting for one another", "correct the generator: a phase of it never ends"
+                "the workload is deadlocked: all clients are waiting for one another",
+                "fix the workload's generator: one of its phases never ends",
             )
         if self._changed is None:
             self._changed = asyncio.Event()

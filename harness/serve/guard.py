@@ -11,7 +11,9 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-_ASK: Final = "This needs the token. Open the address with ?token=… that `kingslayer serve` printed at its start."
+_ASK: Final = (
+    "This page needs an access token. Open the URL with ?token=… that `kingslayer serve` printed when it started."
+)
 
 
 def is_loopback(host: str) -> bool:
@@ -45,7 +47,7 @@ class Guard:
         """Return the guard's own answer, or None if the request may pass."""
         host, origin = request.headers.get("host", ""), request.headers.get("origin")
         if origin not in (None, f"http://{host}", f"https://{host}"):
-            return PlainTextResponse("Pages of other sites must not use this server.", 403)
+            return PlainTextResponse("This server refuses requests that come from other websites.", 403)
         cookie = f"kingslayer-{request.scope['server'][1]}"  # browsers share cookies between the ports of a host
         if self._is_token(request.query_params.get("token", "")):
             query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] != "token"])

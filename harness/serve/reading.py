@@ -45,7 +45,7 @@ def next_events(file: BinaryIO) -> list[tuple[int, Op]]:
         ]
     except (ValueError, RecursionError) as error:
         message = f"{HISTORY} has a line that is not an event: {error}"
-        raise HistoryError(message, "`kingslayer check` with the run's folder names the line") from error
+        raise HistoryError(message, "run `kingslayer check` on the run's folder to find the damaged line") from error
 
 
 def table(folder: RunFolder) -> operations.Table:

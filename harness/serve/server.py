@@ -44,7 +44,10 @@ def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> Non
     if not store.is_dir():
         raise UsageError(f"{store}: no such folder", "give the folder of your runs, or do a `kingslayer run` first")
     if (store / HISTORY).exists():
-        raise UsageError(f"{store} is a single run", f"give the folder of all runs: {store.resolve().parent.parent}")
+        raise UsageError(
+            f"{store} is the folder of a single run, but `kingslayer serve` needs the whole store",
+            f"give the folder of all runs: {store.resolve().parent.parent}",
+        )
     app, token = _application(store.resolve()), secrets.token_urlsafe(16)
     try:
         listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)

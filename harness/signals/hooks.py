@@ -42,9 +42,11 @@ LIMITS_S: Final[Mapping[str, float]] = {
 """How long each method of a System may take."""
 
 HINTS: Final[Mapping[str, str]] = {
-    "install": "let it end with a ClusterError if a download fails",
-    "boot": "let it end with a ClusterError if a server does not serve",
-    "start": "let it return when the server's process runs; it need not wait until the server serves",
+    "install": "make the method raise ClusterError if a download fails",
+    "boot": "make the method raise ClusterError if a server does not become ready",
+    "start": (
+        "make the method return as soon as the server's process is running; it need not wait until the server is ready"
+    ),
 }
 
 END_S: Final = 1.0
@@ -77,7 +79,7 @@ async def call(system: object, method: str, *args: Any) -> Any:
             return await limited(LIMITS_S[method], getattr(system, method), *args)
         except TookTooLong as late:
             kind = ContractError if is_users(system) else ClusterError
-            hint = HINTS.get(method, "let it end with a ClusterError if a server does not answer")
+            hint = HINTS.get(method, "make the method raise ClusterError if a server does not answer")
             line = f"{hint}. It waited here: {late.place.line}" if late.place is not None and late.place.line else hint
             raise kind(f"{class_of(system).__name__}.{method} {late}", line) from None
 
@@ -96,7 +98,9 @@ async def limited(limit_s: float, method: Callable[..., Awaitable[T]], *args: An
             try:
                 return task.result()
             except asyncio.CancelledError as error:  # nobody cancelled it from outside
-                raise ContractError(str(error) or "it raised CancelledError", "") from None
+                raise ContractError(
+                    str(error) or "the method raised CancelledError, although kingslayer did not cancel it", ""
+                ) from None
     finally:
         if not task.done():
             task.cancel()

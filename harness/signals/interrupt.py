@@ -68,7 +68,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
         raise stop.error or interrupted from None
     except asyncio.CancelledError:
         hint = "check the events so far with `kingslayer check store/latest`"
-        raise stop.error or Interrupted("stopped before there was a verdict", hint) from None
+        raise stop.error or Interrupted("the run was stopped before there was a verdict", hint) from None
     finally:
         watchdog.close()
 
@@ -126,7 +126,7 @@ async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False
         if not task.done() and last:
             await asyncio.wait({task}, timeout=stop.left_s())
         if not task.done() or (stop.is_set() and not last):
-            raise Interrupted("stopped before the clients started")
+            raise Interrupted("the run was stopped before the clients started")
         return task.result()
     finally:
         for each in (task, stopper):

@@ -181,7 +181,10 @@ class Watchdog:
         code = self._stop.exit_code
         with suppress(OSError):
             if code is None:
-                text = "the run did not end in time after it was stopped; check it with `kingslayer check store/latest`"
+                text = (
+                    "the run did not end in time after it was stopped; check its history with "
+                    "`kingslayer check store/latest`"
+                )
                 os.write(2, f"error: {text}\n".encode())
             subprocess.Popen(  # noqa: S603
                 [sys.executable, "-c", _CLEAN, str(os.getpid())],

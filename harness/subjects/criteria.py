@@ -28,6 +28,9 @@ def criteria_of(record: RunRecord) -> Criteria:
     """
     kind = record.config.subject
     if kind not in SUBJECTS:
-        raise HistoryError(f"the run tested a {kind!r}, which this release does not know", "use a newer kingslayer")
+        raise HistoryError(
+            f"the stored run is of the kind {kind!r}, which this version of kingslayer does not know",
+            "use a newer kingslayer",
+        )
     found: Criteria = import_module(SUBJECTS[kind]).criteria(record)
     return found

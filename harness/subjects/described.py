@@ -113,7 +113,8 @@ class Described:
         for key in sorted(values.keys() - {*given, *(_OF_CLUSTER if is_cluster else ()), "schedule"}):
             flags = ", ".join(name_of(OPTIONS[each]) for each in _ARGUMENTS)
             raise UsageError(
-                f"{name_of(OPTIONS[key])} cannot be used with the workers of {file}",
+                f"{name_of(OPTIONS[key])} cannot be used with {file}, which tests worker programs (it "
+                "has a [workers] table)",
                 f"such a file supports only {flags}",
             )
         self._arguments |= {argument: values[key] for key, argument in given.items() if key in values}
@@ -151,7 +152,8 @@ class Described:
             except OSError as error:
                 what = error if isinstance(error, ChildProcessError) else f"cannot be started: {error.strerror}"
                 raise UsageError(
-                    f"{self._file}: [workers] build {what}", f"run the command by hand in {self._folder}"
+                    f"{self._file}: the `build` command in [workers] {what}",
+                    f"run the command by hand in {self._folder}",
                 ) from None
         self._require_program("program", self._program)
         self._require_program("submit", self._submit)
@@ -228,4 +230,4 @@ class Described:
         try:
             await complete(addressed(words, address) if address else words, cwd=self._folder, env=env)
         except OSError as error:
-            raise Indefinite(f"its command {error}") from None
+            raise Indefinite(f"the submit command {error}") from None

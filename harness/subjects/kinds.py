@@ -60,7 +60,7 @@ def kind_of(config: RunConfig) -> Kind:
         HistoryError: this release does not know it.
     """
     if config.subject not in _KINDS:
-        what = f"the run tested a {config.subject!r}, which this release does not know"
+        what = f"the stored run is of the kind {config.subject!r}, which this version of kingslayer does not know"
         raise HistoryError(what, "use a newer kingslayer")
     found: Kind = import_module(f"{__package__}.{_KINDS[config.subject]}.kind").KIND
     return found

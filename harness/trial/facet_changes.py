@@ -28,7 +28,9 @@ async def prove(
     """
     changes = CHANGES[calls.kind]
     if not changes.all:
-        calls.skipped.append(f"whether requests are sent once is not known: {calls.kind} has no proof for that")
+        calls.skipped.append(
+            f"could not check that requests are sent only once: there is no such check for {calls.kind}"
+        )
         return
     with suppress(Stopped):
         await _reach(changes, calls, proxies, connect)
@@ -58,8 +60,8 @@ async def _reach(changes: Changes, calls: Calls, proxies: Proxies, connect: Conn
                     async with asyncio.timeout(CALL_S):
                         await call()
                 except Exception as error:
-                    why = f"{method} fails where a proxy takes the place of node.ip: {_in_words(error)}"
-                    calls.skipped.append(f"whether requests are sent once is not known: {why}")
+                    why = f"{method} fails when node.ip is the address of a proxy: {_in_words(error)}"
+                    calls.skipped.append(f"could not check that requests are sent only once: {why}")
                     raise Stopped from None
 
 
@@ -74,7 +76,7 @@ async def _note(proof: Proof, calls: Calls) -> None:
     except Broken as broken:
         calls.require(method, False, str(broken))
     except Exception as error:
-        calls.skipped.append(f"whether {method} sends its request once is not known: {_in_words(error)}")
+        calls.skipped.append(f"could not check that {method} sends its request only once: {_in_words(error)}")
     else:
         calls.proved.append(f"{method} sends each request once, and is honest if its reply is lost")
 
@@ -82,7 +84,7 @@ async def _note(proof: Proof, calls: Calls) -> None:
 def _in_words(error: Exception) -> str:
     """Return why a proof could not go on. Only an unexpected exception is named by its class."""
     if isinstance(error, TimeoutError):
-        return "a call that the proof needs did not succeed in time"
+        return "a call that the check needs did not succeed in time"
     if isinstance(error, OpError):
-        return f"a call that the proof needs did not succeed: {error.error}"
+        return f"a call that the check needs did not succeed: {error.error}"
     return str(error) if isinstance(error, Unprovable) else describe(error)

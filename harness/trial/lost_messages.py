@@ -118,9 +118,11 @@ class Subject:
             raise Resent(f"sent its request {times}: switch off the retries of the client library", marked)
         if arrived and isinstance(outcome, Definite):
             what = f"raised Definite({outcome.error!r}) after its request was sent"
-            raise Broken(f"{what}, and the server did it: raise Indefinite if the reply is missing")
+            raise Broken(f"{what}, but the server applied the request: raise Indefinite when no reply arrives")
         if outcome is None and not arrived:
-            raise Broken("returned although no reply came: return only when the server has answered")
+            raise Broken(
+                "returned successfully although no reply had arrived: return only when the server has answered"
+            )
         return arrived
 
 

@@ -73,7 +73,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
                 async with session.cluster(replace(config, nodes=count), stop) as cluster:
                     if (tried := await unless(stop, _try(cluster, config, observer, watchdog))) is not None:
                         return tried
-            raise AssertionError("one node boots, or raises")
+            raise AssertionError("the attempt with a single node must either boot or raise an error")
 
     return run_loop(whole())
 
@@ -98,8 +98,10 @@ async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog
             await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
             return list(tried.values())
     except TimeoutError:
-        message = f"{config.system} could not be tried within {LIMIT_S:g} s"
-        raise ClusterError(message, "a cluster should start in seconds: look for what its `boot` waits for") from None
+        message = f"`kingslayer try` did not finish testing {config.system} within {LIMIT_S:g} s"
+        raise ClusterError(
+            message, "a cluster should start in seconds: check what the system's `boot` method is waiting for"
+        ) from None
 
 
 async def _boot(cluster: Cluster, observer: Observer) -> bool:
@@ -144,7 +146,9 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
 async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -> None:
     """Call each method of a facet."""
     if calls.kind not in PROTOCOLS:
-        calls.skipped.append(f"try knows no facet {calls.kind!r}; it knows {', '.join(PROTOCOLS)}")
+        calls.skipped.append(
+            f"`kingslayer try` has no checks for the facet {calls.kind!r}; it has checks for {', '.join(PROTOCOLS)}"
+        )
         return
     observer.phase(f"trying {calls.name}")
     async with closing(make) as connect:
@@ -152,7 +156,7 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
             with suppress(Stopped):
                 await TRIALS[calls.kind](calls, connect)
         except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart
-            what = f"returned a result of a wrong form. Its rule: {rule(calls.kind, calls.last)}"
+            what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
             calls.require(calls.last, False, what)
     missing = [method for method in methods(calls.kind, has_cas=calls.info.has_cas) if method not in calls.mistakes]
     if missing:
@@ -164,7 +168,7 @@ async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: No
     ports = [] if backend_name(cluster.backend.name) == SIMULATED else await ports_of(node)
     if not ports:
         for calls, _ in tried:
-            calls.skipped.append("whether requests are sent once is not known: the node has no network")
+            calls.skipped.append("could not check that requests are sent only once: the node has no network")
         return
 
     async def prove_facet(calls: Calls, make: Make, proxies: Proxies) -> None:

@@ -98,7 +98,7 @@ class Proof:
         checks = [(check, requests.deciding) for check in CHECKS_WITHOUT_COUNT]
         checks += [(reply_lost_then_cut, later) for later in range(requests.deciding + 1, requests.all + 1)]
         if not any(await _all(self._check(check, first, requests.all) for check, first in checks)):
-            raise Unprovable("its change was never there after its reply was lost")
+            raise Unprovable("in the attempts in which the reply was dropped, the write never took effect")
 
     async def _examine(self) -> Requests:
         """Find out which request makes the change.
@@ -112,16 +112,24 @@ class Proof:
             made = await _is_made(subject, text)
             heard, count = subject.proxy.heard, subject.proxy.marked
         if not heard:
-            raise Unprovable("the client does not send it to node.ip. Does it have an address from elsewhere?")
+            raise Unprovable(
+                "the client does not send it to node.ip. Does the client get the server's address from somewhere else?"
+            )
         if not count:
-            raise Unprovable("its requests do not show the text that they carry. Are they encoded?")
+            raise Unprovable(
+                "its requests do not show the text that kingslayer gave the client as a marker. Does the client "
+                "encode or encrypt values?"
+            )
         if not made:
-            raise Unprovable("other clients do not see its change")
+            raise Unprovable("other clients do not see the write that the call made")
         if count > REQUESTS_MAX:
-            raise Unprovable(f"it sends {count} requests")
+            raise Unprovable(f"one call sends {count} requests, and the check can follow at most {REQUESTS_MAX}")
         enough = await _all(self._is_enough(number) for number in range(1, count + 1))
         if True not in enough:
-            raise Unprovable("its change is made by a request that does not show the text. Is it a transaction?")
+            raise Unprovable(
+                "its change is made by a request that does not show the text that kingslayer gave the client as a "
+                "marker. Does the client use a transaction?"
+            )
         return Requests(enough.index(True) + 1, count)
 
     async def _is_enough(self, number: int) -> bool:
@@ -151,7 +159,7 @@ class Proof:
             return await self._check_once(check, first, requests)
         except Broken as broken:
             await self._check_once(check, first, requests)
-            raise Unprovable(f"in one of two tries, it {broken}") from None
+            raise Unprovable(f"the result was not repeatable: in only one of two attempts, the call {broken}") from None
 
     async def _check_once(self, check: Check, first: int, requests: int) -> int:
         async with self._subject() as (subject, text):
@@ -161,7 +169,10 @@ class Proof:
                 if 0 < resent.marked <= requests:
                     raise
                 # The client may have made sure that the first request had no effect, before it sent a new one.
-                raise Unprovable("after its request was lost, its change was made by other requests") from None
+                raise Unprovable(
+                    "after its request was lost, its change was made by other requests, so kingslayer cannot tell "
+                    "whether the client's retry was safe"
+                ) from None
 
     def _marked(self, subject: Subject, first: int) -> Invoke:
         """Return a function that makes the change. Losing begins with this one of the requests that have its text."""
@@ -207,7 +218,7 @@ class Proof:
             with suppress(NotLeader):
                 await self.change.prepare(other, text := self.change.text())
                 return text
-        raise Unprovable(f"the node leads none of {KEYS_MAX} keys")
+        raise Unprovable(f"the node is not the leader for any of the {KEYS_MAX} keys that were tried")
 
 
 async def _all(tries: Iterable[Awaitable[T]]) -> list[T]:

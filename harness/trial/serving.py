@@ -77,5 +77,5 @@ def note(calls: Calls, answers: Answers) -> None:
             f"{serving[0]} served, but {', '.join(others)} did not: "
             f"{first.error if isinstance(first, OpError) else describe(first)}. If only the leader serves, raise "
             "kingslayer.NotLeader on the other nodes; in a description or a client program, that is not_leader. "
-            "Otherwise most clients stay with them, and a run tests little"
+            "Otherwise most clients stay on nodes that cannot serve them, and a run tests little"
         )

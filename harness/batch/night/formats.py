@@ -110,7 +110,10 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
         first = {_state(results, each): each for each in reversed(group)}
         if "new" not in first and row in results.untested:
-            why = next((each.line() for each in group if not is_judged(each)), "the night ended before its turn")
+            why = next(
+                (each.line() for each in group if not is_judged(each)),
+                "the campaign ended before this combination was run",
+            )
             SubElement(case, "error", message=visible(why))
         elif shown := first.get("new") or first.get("known"):
             result = SubElement(case, "failure" if "new" in first else "skipped", message=visible(shown.line()))

@@ -53,7 +53,10 @@ class Journal:
         try:
             lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
         except msgspec.DecodeError as error:
-            raise HistoryError(f"{folder / RUNS}: {error}", f"remove {folder / UNFINISHED} to start over") from None
+            raise HistoryError(
+                f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
+                f"remove {folder / UNFINISHED} to start over",
+            ) from None
         file.truncate(len(whole))
         self.outcomes = [line.outcome for line in lines]
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
@@ -99,13 +102,18 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
             try:
                 lock(file, wait=False)
             except BlockingIOError:
-                raise UsageError(f"another command is using {folder}", "wait, or choose another --store") from None
+                raise UsageError(
+                    f"another kingslayer command is using {folder}", "wait until it ends, or choose another --store"
+                ) from None
             (link := folder / LATEST).unlink(missing_ok=True)
             link.symlink_to(folder.name)
             link.replace(store / LATEST)  # in one step, because other campaigns may use the store
             yield Journal(folder, seed, file)
     except OSError as error:
-        raise ClusterError(f"the night in {folder} cannot continue: {error}", "the same command resumes it") from error
+        raise ClusterError(
+            f"the batch of runs in {folder} cannot continue: {error}",
+            "fix the cause, then run the same command again to resume",
+        ) from error
 
 
 def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:

@@ -74,7 +74,10 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
     findings = read_toml(path, _File).finding
     keys = {key for table in read_toml(path, dict[str, Any]).get("finding", ()) for key in table}
     if unknown := sorted(keys - {*Known.__struct_fields__}):
-        warn(f"{path}: these keys are misspelt or newer than this kingslayer, and ignored: {cut(', '.join(unknown))}")
+        warn(
+            f"{path}: these keys are ignored, because they are misspelt or need a newer kingslayer: "
+            f"{cut(', '.join(unknown))}"
+        )
     for number, each in enumerate(findings, 1):
         for pattern in (each.logged, *each.after, *each.options.values()):
             try:
@@ -99,7 +102,10 @@ def add_known(path: Path, known: Known) -> None:
     try:
         msgspec.toml.decode(text)
     except msgspec.DecodeError:
-        raise UsageError(f"no finding can be added to {path}", "write each finding as a table [[finding]]") from None
+        raise UsageError(
+            f"cannot add a finding to {path}: appending a [[finding]] table would make the file invalid TOML",
+            "rewrite each finding in the file as its own [[finding]] table",
+        ) from None
     RunFolder(path.resolve().parent).write(path.resolve().name, text)
 
 

@@ -69,7 +69,7 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if self.seconds and self.budget and self.minutes:
-            raise ValueError("`for` and `minutes` both say how long the night lasts: give one of them")
+            raise ValueError("`for` and `minutes` both set the campaign's time budget: give only one of them")
 
     @property
     def seconds(self) -> float:
@@ -110,13 +110,15 @@ def series_of(night: Night, path: Path) -> list[Series]:
             for config in _configs(runs, values, path.parent) if runs.systems else _others(runs, table, path.parent):
                 if config.command() in found:
                     raise UsageError(
-                        f"{' '.join(combination(config))} is listed twice",
-                        "to run it more often, use `weight` or `seeds`",
+                        f"{' '.join(combination(config))} is listed twice in the file",
+                        "list each combination once; to run it more often, use `weight` or `seeds`",
                     )
                 found[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
-            raise UsageError(f"{path}: [[runs]] number {number}, or [defaults]: {error}", hint) from None
+            raise UsageError(
+                f"{path}: [[runs]] number {number} or [defaults] has an invalid setting: {error}", hint
+            ) from None
         except UsageError as error:
             raise UsageError(f"{path}: [[runs]] number {number}: {error.message}", error.hint) from None
     counts = Counter(combination(each.config) for each in found.values())
@@ -126,10 +128,11 @@ def series_of(night: Night, path: Path) -> list[Series]:
 def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[RunConfig]:
     """Yield the runs of a table without systems. The options for clusters in [defaults] do not apply to them."""
     if bool(runs.tests) == bool(runs.maelstrom):
-        raise UsageError("it needs one of the keys `systems`, `tests` and `maelstrom`", _HINT)
+        raise UsageError("the table needs exactly one of the keys `systems`, `tests` and `maelstrom`", _HINT)
     if odd := sorted(table.keys() - {"tests", "maelstrom", "seeds", "weight"}):
         raise UsageError(
-            f"`{odd[0]}` applies only to a table with `systems`", "set it in the test, or in the table `maelstrom`"
+            f"`{odd[0]}` applies only to a [[runs]] table with `systems`",
+            "remove the key here, and set the option in the test's own code or in the `maelstrom` table",
         )
     for test in runs.tests:
         file, colons, name = test.partition("::")
@@ -142,7 +145,10 @@ def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[R
 
 def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[RunConfig]:
     if runs.tests or runs.maelstrom:
-        raise UsageError("it has `systems`, and also `tests` or `maelstrom`", "give each of them a table of its own")
+        raise UsageError(
+            "the table combines `systems` with `tests` or `maelstrom`",
+            "put each of these keys in a separate [[runs]] table",
+        )
     values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
     systems = [str(folder / text) if SUFFIX in text else text for text in runs.systems]

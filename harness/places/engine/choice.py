@@ -40,8 +40,8 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
     if (theirs := engine.fact("Architecture")) != machine():
         if any(_works(name, system) for name in names if name != DOCKER):
             return None
-        what = f"the Docker engine runs on {theirs}, and this machine is {machine()}"
-        raise ClusterError(what, "use an engine with the same kind of CPU, or run kingslayer on the engine's machine")
+        what = f"the Docker engine runs on the CPU architecture {theirs}, but this machine is {machine()}"
+        raise ClusterError(what, "use an engine with the same architecture, or run kingslayer on the engine's machine")
     from kingslayer.harness.places.engine.sandbox import EngineSandbox  # most runs need not load it
 
     return EngineSandbox()

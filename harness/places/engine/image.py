@@ -35,7 +35,7 @@ _CPP: Final = Packages("bookworm", ("libstdc++6", "libgcc-s1"))
 """Wheels expect these, and an image that was made of packages lacks them."""
 _USED: Final = "numpy msgspec yaml grpc kazoo nats redis"
 """The packages that runs import. Each container would compile them anew."""
-_HINT: Final = "see that pip can reach a package index, and that the engine has 1 GB of room"
+_HINT: Final = "check that pip can reach a package index, and that the Docker engine has 1 GB of free disk space"
 
 
 def ensure() -> str:

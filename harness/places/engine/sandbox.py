@@ -17,7 +17,7 @@ from kingslayer.harness.places.engine.containers import Containers
 from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.signals.interrupt import certainly
 
-NO_DISK: Final = "a disk that fails is a loop device, which a rootless Docker engine cannot give to its containers"
+NO_DISK: Final = "disk faults need a loop device, which a rootless Docker engine cannot give to its containers"
 
 _log = logging.getLogger(__name__)
 

@@ -113,7 +113,10 @@ class Alarms:
         self._excuses = _compiled(info.log_excuses, "log_excuses")
         self._by_design = info.stops_by_design
         if not isinstance(self._by_design, bool | list | tuple | set | frozenset | range):
-            raise ContractError(f"`stops_by_design` is {self._by_design!r}", "give True, or exit codes such as (3,)")
+            raise ContractError(
+                f"the system's `stops_by_design` is {self._by_design!r}, which is not a valid value",
+                "give True, or the exit codes with which the server stops on purpose, such as (3,)",
+            )
 
     def excuses(self, text: str) -> bool:
         """Return whether the system says that this text is not an alarm."""
@@ -177,9 +180,11 @@ def shortage(text: str) -> str:
 
 def _compiled(patterns: Iterable[str], name: str) -> list[re.Pattern[str]]:
     if isinstance(patterns, str):  # each of its letters would be a pattern
-        raise ContractError(f"{name} of the system is a single string", "give a list of regular expressions")
+        raise ContractError(
+            f"the system's {name} is a single string, but must be a list", "give a list of regular expressions"
+        )
     try:
         return [re.compile(pattern) for pattern in patterns]
     except (re.error, TypeError) as error:
-        message = f"a pattern in {name} of the system is not a regular expression: {error}"
+        message = f"a pattern in the system's {name} is not a valid regular expression: {error}"
         raise ContractError(message, f"correct {name}") from error

@@ -104,8 +104,8 @@ def _returns(kind: str) -> Mapping[str, Any]:
 def _method(facet: object, name: str, kind: str) -> Callable[..., Any]:
     found = getattr(facet, name, None)
     if not callable(found):
-        what = f"{type(facet).__name__} has no method {name}, which every facet {kind!r} has"
-        raise ContractError(what, f"add it: {rule(kind, name)}")
+        what = f"{type(facet).__name__} has no method {name}, which every client for {kind!r} operations must have"
+        raise ContractError(what, f"add the method, with this contract: {rule(kind, name)}")
     return typing.cast(Callable[..., Any], found)
 
 
@@ -115,7 +115,8 @@ def _checked(
     def check(value: Any, expected: Any = returned) -> Any:
         if not fits(converted := as_type(value, expected), expected):
             raise ContractError(
-                f"{method} returned {value!r}, which is not of the type {_words(expected)}", f"its rule: {rule}"
+                f"{method} returned {value!r}, which is not of the type {_words(expected)}",
+                f"the method's contract is: {rule}",
             )
         return converted
 
@@ -128,7 +129,8 @@ def _checked(
             if asyncio.iscoroutine(items):
                 items.close()
             raise ContractError(
-                f"{method} did not return an async iterator", f"write it with `async def` and `yield`: {rule}"
+                f"{method} did not return an async iterator",
+                f"write the method with `async def` and `yield`; its contract is: {rule}",
             )
         return _Stream(aiter(items), lambda item: check(item, typing.get_args(returned)[0]), nodes)
 

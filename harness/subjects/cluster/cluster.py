@@ -131,7 +131,9 @@ class Cluster:
         except ClusterError as error:
             if closed := await unreachable(self.nodes.values()):
                 message = f"{error.message}. This machine cannot connect to {', '.join(closed)}"
-                raise ClusterError(message, "open these ports in the firewalls in between") from error
+                raise ClusterError(
+                    message, "open these ports in any firewall between this machine and the nodes"
+                ) from error
             raise
         if is_users(self.system):
             await asyncio.gather(*(self._try_answers(name) for name in self.names))
@@ -202,7 +204,9 @@ class Cluster:
         """
         if (make := facet_factory(self.system.facets, name)) is None:
             known = ", ".join(self.system.facets) or "none"
-            raise UsageError(f"{self.system.name} has no facet {name!r}", f"choose one of {known}")
+            raise UsageError(
+                f"{self.system.name} has no facet (group of operations) named {name!r}", f"choose one of {known}"
+            )
         if self.clients:
             found: Facet = self._hosts.facet(name, node)
         else:
@@ -301,7 +305,9 @@ class Cluster:
         first = self._first_digests.get(name)
         if first is not None and digest.at == first.at and digest.digest != first.digest:
             hint = "`at` must change with the data, as a revision does, or else correct replicas would seem to differ"
-            raise ContractError(f"{told}, and {first!r} before", hint)
+            raise ContractError(
+                f"{told}, but earlier it returned {first!r}: two different digests for the same `at`", hint
+            )
         return digest
 
     async def _try_answers(self, name: str) -> None:
@@ -327,7 +333,11 @@ class Cluster:
             while True:
                 try:
                     if await ask() is None:
-                        raise ContractError(f"{type(self.system).__name__}.{method} returned None", "return the answer")
+                        raise ContractError(
+                            f"{type(self.system).__name__}.{method} returned None",
+                            "make the method return the node's answer, or raise an exception if "
+                            "the node does not answer",
+                        )
                     return
                 except Exception as error:
                     if isinstance(error, NotLeader) and method == "ready":

@@ -42,7 +42,7 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
         if left_out:
             more = f" and {len(left_out) - NAMED_MAX} more" if left_out[NAMED_MAX:] else ""
             named = ", ".join(file.path for file in left_out[:NAMED_MAX]) + more
-            warn(f"a run keeps {files.DATA_BYTES >> 20} MiB of each node's data, so {archive} lacks {named}")
+            warn(f"a run keeps at most {files.DATA_BYTES >> 20} MiB of each node's data, so {archive} lacks {named}")
 
 
 def _chosen(found: Sequence[DataFile], logs: Collection[str]) -> tuple[list[DataFile], list[DataFile]]:

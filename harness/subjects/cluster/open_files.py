@@ -21,7 +21,7 @@ def allow_open_files(config: RunConfig) -> None:
     limit = raise_open_files()
     needed = OTHERS + config.concurrency // max(1, config.client_processes)
     if limit is not None and limit < needed:
-        message = f"{config.concurrency} clients need about {needed} open files, and this process may open {limit}"
+        message = f"{config.concurrency} clients need about {needed} open files, but this process may open only {limit}"
         raise ClusterError(
-            message, f"allow more, for example with `ulimit -n {2 * needed}` as root, or use fewer clients"
+            message, f"raise the limit, for example with `ulimit -n {2 * needed}` as root, or use fewer clients"
         )

@@ -76,7 +76,7 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     for name, why in zip(cluster.names, whys, strict=True):
         recorder.record(f"{READY}:{name}", "fail" if why else "ok", READY, name, None, None, error=why or None)
         if why and not cluster.only_leader_is_ready:
-            warn(f"{name} does not serve although boot() has returned: {why}")
+            warn(f"{name} does not serve requests, although boot() has returned: {why}")
 
 
 async def recover(

@@ -49,7 +49,7 @@ def find_system(name: str) -> Any:
     if ":" not in name:
         known = ", ".join(SYSTEMS)
         raise UsageError(
-            f"unknown system {name!r}", f"choose one of {known}, or give FILE.toml or module:Class of your own"
+            f"unknown system {name!r}", f"choose one of {known}, or give your own system as FILE.toml or module:Class"
         )
     if str(Path.cwd()) not in sys.path:
         sys.path.insert(0, str(Path.cwd()))  # for modules in the user's folder
@@ -67,7 +67,10 @@ def default_system() -> str:
         UsageError: there is none.
     """
     if not Path(DESCRIPTION).exists():
-        hint = "name one, such as etcd; or describe your own: `kingslayer new system NAME --toml` shows how"
+        hint = (
+            "name a system, such as etcd, or describe your own in a TOML file: `kingslayer new system "
+            "NAME --toml` shows how"
+        )
         raise UsageError(f"no SYSTEM was given, and there is no {DESCRIPTION} in this folder", hint)
     return DESCRIPTION
 
@@ -122,13 +125,16 @@ def system_of(config: RunConfig) -> Any:
     found = find_system(config.system)
     builds = {key: value for key in ("binary", "image", "upgrade_to") if (value := getattr(config, key))}
     if config.binary and config.image:
-        raise UsageError("--binary and --image both name the server", "give one of them")
+        raise UsageError(
+            "--binary and --image cannot be used together, because each chooses the server to test",
+            "give only one of them",
+        )
     for key in builds:
         if key == "upgrade_to" and info_of(found).is_described:
             continue  # it checks the option itself
         if not (isinstance(found, type) and issubclass(found, _load(_UPGRADING if key == "upgrade_to" else _SHIPPED))):
             what = f"{config.system} cannot use --{key.replace('_', '-')}"
-            raise UsageError(what, "leave it out: it is for the shipped servers, such as etcd")
+            raise UsageError(what, "leave out the option: it works only with built-in systems such as etcd")
     return make_system(config.system, config.version, {"seed": config.seed} | config.options | builds)
 
 

@@ -52,9 +52,12 @@ def workloads_of(scenario: Scenario, fitting: Collection[str]) -> list[str]:
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
     """Return why a scenario cannot be played, even if a user asks for it; empty if it can. See `why_unfit`."""
     if nodes < NODES_MIN:
-        return f"it needs {NODES_MIN} nodes"
+        return f"it needs at least {NODES_MIN} nodes"
     if scenario.facts.new_leaders and not isinstance(system, HasStatus):
-        return "it needs the role of each node: [status] in a description, or HasStatus in Python"
+        return (
+            "it needs to know which node is the leader; add [status] to the system's TOML file, or "
+            "implement HasStatus in Python"
+        )
     return next(
         (f"it needs the fault `{name}`: {impossible[name]}" for name in scenario.families() if name in impossible), ""
     )
@@ -79,7 +82,10 @@ def why_unfit(
         if info.survives and name not in info.survives:
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
         if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:
-            return "it needs the promise that servers notice damaged files: `detects_damage` in a description or `info`"
+            return (
+                "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
+                "system's TOML file or `info`"
+            )
     return ""
 
 
@@ -151,7 +157,7 @@ class Reached:
                 start_ns, end_ns = min(each.inject_ns for each in came), max(each.end_ns or 0 for each in came)
                 if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= self.facts.new_leaders:
                     return Verdict(status="valid")
-        reason = f"the scenario tested nothing, because this did not happen: {self.facts.reaches}"
+        reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
 

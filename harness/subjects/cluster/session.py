@@ -82,7 +82,9 @@ class Session:
             backend: is taken as it is.
         """
         if config.nodes < 1:
-            raise UsageError(f"--nodes {config.nodes}: a cluster has at least 1 node", "3 or 5 nodes are usual")
+            raise UsageError(
+                f"--nodes {config.nodes}: a cluster needs at least 1 node", "give a larger number, such as 3 or 5"
+            )
         read_options(config.given(), any_time=True)  # a RunConfig that a program made has passed no other check
         allow_open_files(config)
         system = _conforming(system_of(config), config.system)
@@ -92,7 +94,10 @@ class Session:
             run_id = secrets.token_hex(4)
             backend = sandbox.backend if sandbox else choose_backend(config.backend, system, run_id, config.hosts)
         if not (config.rate or info_of(system).has_programs):
-            what = f"--rate 0 would never end, because the operations of {system.name} take no virtual time"
+            what = (
+                f"with --rate 0 (no limit) the run would never end, because the operations of {system.name} take no "
+                "virtual time, so the simulated clock would never advance"
+            )
             raise UsageError(what, "give a rate, such as --rate 1000")
         return cls(system, backend, (), sandbox)
 
@@ -171,7 +176,7 @@ class Session:
             return
         name, cannot = config.nemesis[0], impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, cannot):
-            raise UsageError(f"the scenario {name} does not fit {self.system.name}: {why}")
+            raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
         if config.workload not in scenario.facts.workloads:
             seeing = ", ".join(scenario.facts.workloads)
             observer.warn(
@@ -232,17 +237,21 @@ def _check_info(config: RunConfig, system: System) -> None:
     """Refuse a cluster that is too small for the system, and a description that names an unknown fault."""
     info = info_of(system)
     if config.nodes < info.nodes_min:
-        what = f"{system.name} needs at least {info.nodes_min} nodes, and the run has {config.nodes}"
+        what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
     if info.is_described and (unknown := [each for each in (*info.survives, *info.not_in_all) if each not in FAMILIES]):
-        raise UsageError(f"{config.system}: {unknown[0]!r} is not a fault family", f"choose from {', '.join(FAMILIES)}")
+        raise UsageError(
+            f"{config.system}: {unknown[0]!r} is not a known kind of fault", f"choose from {', '.join(FAMILIES)}"
+        )
 
 
 def _check_rate(config: RunConfig) -> None:
     """Refuse a run without operations. A few may be enough for a verdict, together with the final reads."""
     if config.rate and not config.schedule and config.rate * config.time_limit_s < 1:
-        what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives no operation"
-        raise UsageError(f"{what}, and a verdict needs {OK_MIN}", "raise --rate or --time-limit")
+        what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives less than one operation"
+        raise UsageError(
+            f"{what}, but a verdict needs at least {OK_MIN} successful operations", "raise --rate or --time-limit"
+        )
 
 
 def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, str], observer: Observer) -> None:
@@ -256,7 +265,7 @@ def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, st
         if name not in possible:
             observer.phase(f"  no {name}: {missing[name]}")
     if late := ", ".join(name for name in rest if name in possible):
-        observer.phase(f"  no time for {late}: use a longer --time-limit or a shorter --interval")
+        observer.phase(f"  the run is too short to inject {late}: use a longer --time-limit or a shorter --interval")
 
 
 def _needs_next_version(config: RunConfig) -> bool:
@@ -277,8 +286,8 @@ def _conforming(system: Any, name: str) -> System:
     """Return `system` if it has all members of a System, so that no run fails halfway for a missing one."""
     missing = sorted(member for member in SYSTEM_MEMBERS if not hasattr(system, member))
     if missing:
-        message = f"the system {name} lacks {', '.join(missing)}"
-        raise ContractError(message, "add them; kingslayer.api.protocols.System describes each")
+        message = f"the system {name} lacks these required attributes or methods: {', '.join(missing)}"
+        raise ContractError(message, "add them to its class; kingslayer.api.protocols.System describes each")
     found: System = system
     return found
 
@@ -295,7 +304,9 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
             what = f"{config.system} has no option {name!r}"
             if workload is not None:
                 what = f"neither {config.system} nor the workload {config.workload} has an option {name!r}"
-            raise UsageError(what, f"choose one of {', '.join(known)}" if known else "remove it: there are no options")
+            raise UsageError(
+                what, f"choose one of {', '.join(known)}" if known else "remove the option: none can be set here"
+            )
         if known[name] and value not in known[name]:
             raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(known[name])}")
 
@@ -310,8 +321,11 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
     for name in (*workload.facets, *config.facets):
         if facet_factory(system.facets, config.facet(name)) is None:
             known = ", ".join(system.facets) or "none"
-            what = f"{system.name} has no facet {config.facet(name)!r}, which the workload {config.workload} needs"
-            raise UsageError(what, f"choose another --workload ({fitting}): the facets of {system.name} are {known}")
+            what = (
+                f"{system.name} has no facet (group of operations) {config.facet(name)!r}, which the workload "
+                f"{config.workload} needs"
+            )
+            raise UsageError(what, f"choose another --workload ({fitting}); the facets of {system.name} are {known}")
     is_of_teams = any(config.facet(name) in KINDS for name in workload.facets)
     if (lack := _cas_lack(system)) and (is_of_teams or config.workload in workloads.BUILT_ON_CAS):
         what = f"the workload {config.workload} is built on compare-and-set, and {system.name} {lack}"
@@ -323,7 +337,7 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
 def _cas_lack(system: System) -> str:
     """Return the end of a sentence about what the system's compare-and-set cannot do; empty if it can do all."""
     info = info_of(system)
-    return "has no cas" if not info.has_cas else "" if info.cas_creates else "has no cas that creates a key"
+    return "has no cas operation" if not info.has_cas else "" if info.cas_creates else "has no cas that creates a key"
 
 
 def fitting_workloads(system: System) -> list[str]:

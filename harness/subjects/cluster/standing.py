@@ -166,7 +166,10 @@ class StandingCluster:
         """
         for name in families:
             if nemesis.FAMILIES[name].needs_next_version and name not in self._config.nemesis:
-                what = f"the machines of this session started without the version that {name} needs"
+                what = (
+                    f"the fault {name} needs a second version of the server, but this pytest session's cluster "
+                    "was started without one"
+                )
                 raise UsageError(what, f"add {name} to --cluster-nemesis")
         if self._usual_parts is not None and nemesis.parts_for(families) <= self._usual_parts:
             return self._usual_parts

@@ -163,8 +163,13 @@ class ClusterSubject(Subject):
         """Raise ContractError if the clients went round the relays, so that the faults of connections hit nothing."""
         relays = self._cluster.relays
         if relays and not any(link.carried_bytes for link in relays.values()):
-            message = f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP"
-            raise ContractError(message, "make them do so, or replace the connection faults with the fault `access`")
+            message = (
+                f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP, so the "
+                "connection faults had no effect"
+            )
+            raise ContractError(
+                message, "make the clients connect to node.ip, or replace the connection faults with the fault `access`"
+            )
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
         cluster, faults, recorder = self._cluster, self._faults, run.recorder

@@ -82,7 +82,7 @@ class TeamLock(_TeamFacet):
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Hold the file if nobody else does."""
         if (grant := await self._take(key, ttl_s)) is None:
-            raise Definite("somebody else holds it")
+            raise Definite("another client holds the lock")
         return grant
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
@@ -237,13 +237,15 @@ class TeamTasks(_TeamFacet):
 async def _renewed(key: LeasedKey) -> bool:
     if await key.renew():
         return True
-    raise Definite("its key is gone")  # others still wait, so the service has not said that it has ended
+    raise Definite(
+        "the lease was not renewed, because its key no longer exists"
+    )  # others still wait, so the service has not said that it has ended
 
 
 async def _ended(key: LeasedKey, goodbye: Awaitable[bool]) -> bool:
     was_held = key.is_held()
     if not (await goodbye and was_held):
-        raise Indefinite("it may have ended before")
+        raise Indefinite("the lease may have expired before it was released")
     return True
 
 

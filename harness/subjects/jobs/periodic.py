@@ -44,7 +44,7 @@ class Schedulers(Queue):
         wait_s = START_S + self.settings.period
         if not await self._fired(1, wait_s):
             what = f"no worker called run_job within {wait_s:g} s{self._last_words(self.settings.workers[0])}"
-            raise ContractError(what, "let submit register a periodic job that calls kingslayer.run_job")
+            raise ContractError(what, "make your submit function register a periodic job that calls kingslayer.run_job")
         if self._served:
             self._served.require_used(min(self._ledger.ready))
 

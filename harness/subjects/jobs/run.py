@@ -89,16 +89,24 @@ class JobQueue:
 
     def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[Queue, Path]:
         if type(period) not in (int, float) or not 0 < PERIODS * period <= RUN_S_MAX:
-            raise UsageError(f"period={period!r} is not valid: give a positive number, a few seconds at most")
+            raise UsageError(
+                f"period={period!r} is not valid: give the time between two runs of the job, in seconds; it must be "
+                "above 0, and should be a few seconds at most"
+            )
         if wrong := [each for each in promises if each not in PROMISES[:2]]:
             raise UsageError(
-                f"a periodic job has no promise {wrong[0]!r}: choose from {PROMISES[0]!r}, {PROMISES[1]!r}"
+                f"the guarantee {wrong[0]!r} cannot be checked for a periodic job: choose from "
+                f"{PROMISES[0]!r}, {PROMISES[1]!r}"
             )
         return self._subject(promises, period=float(period))
 
     def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[Queue, Path]:
         if (wrong := [each for each in promises if each not in PROMISES]) or not promises:
-            what = f"there is no promise {wrong[0]!r}" if promises else "check needs a promise"
+            what = (
+                f"{wrong[0]!r} is not a guarantee that check() knows"
+                if promises
+                else "check() needs at least one guarantee to test"
+            )
             raise UsageError(f"{what}: choose from {', '.join(map(repr, PROMISES))}")
         if not callable(self.submit):
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
@@ -117,7 +125,10 @@ class JobQueue:
     def _command(self) -> list[str]:
         words = words_of(self.worker, "the worker's command")
         if self.server is None and any(ADDRESS in word for word in words):
-            raise UsageError(f'the worker\'s command has {ADDRESS}, but there is no server: give server="host:port"')
+            raise UsageError(
+                f"the worker's command uses the placeholder {ADDRESS}, but JobQueue got no server: "
+                'pass server="host:port"'
+            )
         return words
 
 

@@ -109,16 +109,24 @@ class Runs:
         """Return what follows the name of a periodic job that tells when it was due."""
         if due and not re.fullmatch(r"\d{1,15}(\.\d+)?", due):
             raise ContractError(
-                f"a job was due at {reprlib.repr(due)}: give that time in seconds, such as 1700000000.5"
+                f"a periodic job reported {reprlib.repr(due)} as the time at which it was due: give run_job that time "
+                "as a number of seconds, such as 1700000000.5"
             )
         return f"{DUE}{due}" if due and self._ledger.is_periodic else ""
 
     def _require_known(self, job: str, worker: str) -> None:
         if worker not in self._ledger.workers:
-            message = "a job ran in a process that is none of this run's workers"
-            raise ContractError(message, f"stop other workers of the queue, and let jobs inherit ${WORKER}")
+            message = "a job ran in a process that is not one of the workers that kingslayer started"
+            raise ContractError(
+                message,
+                "stop any other workers of this queue, and make sure that jobs inherit the "
+                f"environment variable ${WORKER}",
+            )
         if not job.startswith(WARM_UP) and not self._ledger.knows(job):
-            raise ContractError(f"run_job got {reprlib.repr(job)}: pass it the string that submit received")
+            raise ContractError(
+                f"run_job got {reprlib.repr(job)}, which is not a job of this run: pass run_job the unchanged string "
+                "that your submit function received"
+            )
 
     async def _accompany(
         self, job: str, name: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -121,7 +121,7 @@ class Queue(Subject):
 
     def _plan(self, slots: Sequence[str], lasts_s: float) -> None:
         known = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
-        known |= {STOP_WORKER: "", CANCEL: "the queue calls its jobs, and not kingslayer"}
+        known |= {STOP_WORKER: "", CANCEL: "kingslayer cannot cancel a job, because the queue is what calls it"}
         config = replace(self.config, nemesis=tuple(chosen(self.config.nemesis, known)))
         self.config, self.schedule = planned(config, slots, lasts_s, may_go_on=self.may_go_on, server=self.server)
 
@@ -187,7 +187,11 @@ class Queue(Subject):
             await client.close()
         if not ready:
             what = f"no worker called run_job within {START_S:g} s{self._last_words(names[0])}"
-            raise ContractError(what, "let the job call kingslayer.run_job, and submit it to the workers' queue")
+            raise ContractError(
+                what,
+                "make the job call kingslayer.run_job, and check that submit sends it to the "
+                "queue that the workers read",
+            )
         if self._served:
             for slot in (CLIENT, *sorted(ready)):
                 self._served.require_used(slot)
@@ -197,7 +201,7 @@ class Queue(Subject):
             await limited(START_S, client.invoke, Call(SUBMIT, job, job))
         except Exception as error:
             what = error if isinstance(error, TookTooLong) else f"raised {describe(error)}"
-            raise ContractError(f"before any fault, submit {what}") from error
+            raise ContractError(f"before any fault was injected, your submit function {what}") from error
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Return the job that notices a crash of the server."""

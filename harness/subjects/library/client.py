@@ -121,7 +121,7 @@ class FunctionClient:
             self._calls_left -= 1
             if self._calls_left < 0:
                 await self._replace()
-                raise Definite("not sent: a new worker takes over")
+                raise Definite("not sent: the worker was being replaced by a new one")
         match call.f:
             case "claim":
                 return await self._claim()
@@ -189,7 +189,9 @@ class FunctionClient:
         if task is None:
             raise Definite("no task", None)
         if task not in self._board.claims:
-            raise ContractError(f"claim returned {task!r}, which this run did not submit: begin with an empty queue")
+            raise ContractError(
+                f"claim() returned the task {task!r}, which this run did not submit: start the test with an empty queue"
+            )
         self._shared.traffic.told(self._slot.name, task)
         self._board.claimed(self._slot.name, task)
         return task
@@ -294,7 +296,7 @@ class FunctionClient:
         recorder, slot = self._shared.recorder, self._slot.name
         life = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
         if not is_on_purpose:
-            recorder.exception("run", slot, ClientError("its process exited unexpectedly"))
+            recorder.exception("run", slot, ClientError("the worker's process exited unexpectedly"))
         unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}
         recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life | unheard)
 

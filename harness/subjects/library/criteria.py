@@ -38,7 +38,7 @@ def criteria(record: RunRecord) -> Criteria:
     wait_s, expires = promises.wait_s, bool(promises.tested_timeout_s)
     succession = Succession(wait_s, expires, lasts_for_ever=promises.timeout is None, is_shared=promises.is_shared)
     progress = Delivery(wait_s, expires) if record.config.workload == "claims" else succession
-    untested = f"expiry was not tested: that needs a time_limit of {TIMEOUTS_MIN} timeouts"
+    untested = f"expiry was not tested: that needs a time_limit of at least {TIMEOUTS_MIN} times the timeout"
     renewal = [Renewal(promises.timeout, promises.checks_owner)] if promises.renews and promises.timeout else []
     return Criteria(
         lambda: [_exclusion(promises), *renewal, progress, Outcomes(promises.patience), reach(promises)],

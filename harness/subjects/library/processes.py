@@ -29,7 +29,7 @@ START_S: Final = 120.0
 """How long a process may take to import the user's code, while all others do the same on a busy machine."""
 
 PROGRAM: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {fork_server.__name__} import main; main()"
-REMEDY: Final = "make its locks and connections in __init__ or at the top of a module, or leave out processes=True"
+REMEDY: Final = "create its locks and connections in __init__ or at the top of a module, or leave out processes=True"
 
 
 class Process(ABC):
@@ -95,7 +95,7 @@ class _Forked(Process):
             Indefinite: the process has ended.
         """
         if self.has_ended:
-            raise Indefinite("its process has ended")
+            raise Indefinite("the worker's process has ended")
         number = next(self._numbers)
         answers = self._waiting[number] = asyncio.Queue()
         try:
@@ -145,7 +145,11 @@ class _Forked(Process):
 
     def _end(self, is_killed: bool) -> None:
         if not self.has_ended:
-            error = Indefinite("the worker was killed") if is_killed else ClientError("its process exited unexpectedly")
+            error = (
+                Indefinite("the worker was killed")
+                if is_killed
+                else ClientError("the worker's process exited unexpectedly")
+            )
             for number, answers in self._waiting.items():
                 answers.put_nowait(Answer(number, error=error))
         super()._end(is_killed)
@@ -174,7 +178,9 @@ class ForkServer:
             raise UsageError(f"a worker's process cannot load {self._name}: {error.error}") from None
         except (OSError, EOFError) as error:
             why = f"no answer within {START_S:g} s" if isinstance(error, TimeoutError) else describe(error)
-            raise ClusterError(f"a worker's process did not start: {why}", "its own error is printed above") from None
+            raise ClusterError(
+                f"a worker's process did not start: {why}", "see the error output of that process above"
+            ) from None
         return process
 
     async def ready(self) -> None:
@@ -217,7 +223,7 @@ async def forking(name: str, recipe: Recipe) -> AsyncIterator[ForkServer]:
     try:
         pickled = cloudpickle.dumps(recipe)
     except Exception as error:
-        raise UsageError(f"{name} cannot be sent to a process ({describe(error)}): {REMEDY}") from None
+        raise UsageError(f"{name} cannot be pickled for a worker process ({describe(error)}): {REMEDY}") from None
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     command, program = Supervised((sys.executable, "-u", "-c", PROGRAM, *map(str, sys.path))), None
     started = ForkServer(ours, name, pickled)

@@ -152,7 +152,7 @@ class _Running(Process):
         """
         await self._awake.wait()
         if self.has_ended:
-            raise Indefinite("its process has ended")
+            raise Indefinite("the worker's process has ended")
 
     async def _live(self, started: asyncio.Task[None]) -> None:
         assert self._process.stdout is not None
@@ -177,7 +177,7 @@ class _Running(Process):
         if self.has_ended:
             return
         if (code := self._process.returncode) is None:
-            self._break("closed its stdout", "keep it open, and run in the foreground")
+            self._break("closed its stdout", "keep stdout open, and run the program in the foreground")
         elif not self._launcher.has_begun:
             self._break(f"{how_ended(code)} at its start{self._last_words()}", f"its stderr is in {self._log}")
         else:
@@ -215,7 +215,10 @@ class _Elector(_Running):
 
     def why_not_ready(self) -> ContractError:
         what = f"did not print {LEADING.decode()!r} within {self._launcher.start_s:g} s{self._last_words()}"
-        return self._error(what, "let it end each line with a newline and flush stdout; if it is slow, raise patience")
+        return self._error(
+            what,
+            "make the program end each line with a newline and flush stdout; if it is just slow, increase `patience`",
+        )
 
     async def open(self, name: str, *address: str) -> dict[str, bool]:
         return self._launcher.program.methods
@@ -229,7 +232,7 @@ class _Elector(_Running):
     def _take(self, line: bytes) -> None:
         if line not in (LEADING, STOPPED):
             what = f"printed {shown(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
-            self._break(what, "print all else to stderr")
+            self._break(what, "print everything else to stderr")
             return
         self._terms += line == LEADING and not self._leads
         self._leads = line == LEADING
@@ -258,7 +261,7 @@ class _Lock(_Running):
         limit = f"within {self._launcher.start_s:g} s"
         if self._refusal:
             return self._error(f"did not connect {limit}: {shown(self._refusal.encode())}", "check its address")
-        return self._error(f"did not answer open {limit}{self._last_words()}", _UNANSWERED)
+        return self._error(f"did not answer the request `open` {limit}{self._last_words()}", _UNANSWERED)
 
     async def open(self, name: str, *address: str) -> dict[str, bool]:
         if not self._is_open:
@@ -315,7 +318,7 @@ class _Lock(_Running):
                 self._acquire = "try_acquire"
                 return await self._result(self._acquire, arguments)
             self._break(f"does not support {method}", "a lock needs open, release, and acquire or try_acquire")
-        raise Indefinite("its program broke the protocol")
+        raise Indefinite("the worker program violated kingslayer's stdin/stdout protocol")
 
     async def _ask(self, request: bytes) -> Answer:
         """Return the answer to a request. The answer to one that was cancelled is dropped first."""
@@ -326,7 +329,7 @@ class _Lock(_Running):
         self._answer = asyncio.get_running_loop().create_future()
         self._process.stdin.write(request + b"\n")
         if (answer := await asyncio.shield(self._answer)) is None:
-            raise Indefinite("its process has ended")
+            raise Indefinite("the worker's process has ended")
         return answer
 
     def _take(self, line: bytes) -> None:
@@ -346,7 +349,9 @@ class _Lock(_Running):
         super()._end(is_killed)
 
 
-_UNANSWERED: Final = "let it answer each request with one line and flush stdout; if it is slow, raise patience"
+_UNANSWERED: Final = (
+    "make the program answer each request with one line and flush stdout; if it is just slow, increase `patience`"
+)
 
 
 @dataclass

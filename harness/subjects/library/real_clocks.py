@@ -37,8 +37,8 @@ def _of_executor(frame: FrameType) -> ContractError:
     """Return the error for a call of run_in_executor. A task that is only `to_thread` has no frame of the user's."""
     inside = takewhile(lambda each: each[0].f_code.co_name != "run_forever", walk_stack(frame))
     place = next((f" at {each.f_code.co_filename}:{line}" for each, line in inside if _is_users(each)), "")
-    what = f"asyncio.to_thread or run_in_executor{place} works in real time, but the time of this run is virtual"
-    return ContractError(what, "call the function directly if it does not wait; or leave out virtual_time")
+    what = f"asyncio.to_thread or run_in_executor{place} runs a thread in real time, but this run uses virtual time"
+    return ContractError(what, "call the function directly if it does not block, or leave out virtual_time")
 
 
 @contextmanager
@@ -53,7 +53,7 @@ def refusing_real_clocks(fail: Callable[[Exception], None]) -> Iterator[None]:
             sys.setprofile(before)
             call = f"{function.__name__}() at {frame.f_code.co_filename}:{frame.f_lineno}"
             hint = f"use {_INSTEAD[function]}; or leave out virtual_time"
-            fail(ContractError(f"{call} reads the real clock, but the time of this run is virtual", hint))
+            fail(ContractError(f"{call} reads the real clock, but this run uses virtual time", hint))
 
     before = sys.getprofile()
     sys.setprofile(look)

@@ -137,7 +137,8 @@ class Workers:
         values = checks.read_arguments(self)
         if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
             raise UsageError(
-                f"permits={permits!r} is not valid: give a whole number of at least 1, and below count={self.count}"
+                f"permits={permits!r} is not valid: give a whole number that is at least 1 and less than the number "
+                f"of workers (count={self.count})"
             )
         timeout_s = values.get("timeout")
         usual_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
@@ -145,7 +146,8 @@ class Workers:
         config, store = varied(given, self.store)
         if self.renews and not (timeout_s and kind in (LOCK, CLAIMS)):
             raise UsageError(
-                "renews=True works only with check_lock and check_claims, and needs timeout, the length of a lease"
+                "renews=True works only with check_lock and check_claims, and only if you also set timeout to the "
+                "length of a lease in seconds"
             )
         promises = Promises(
             timeout_s,
@@ -163,7 +165,7 @@ class Workers:
 
     def _require_usable(self) -> None:
         if not callable(self.connect):
-            raise UsageError(f"Workers got an instance of {self._name}: pass the class itself, or a factory function")
+            raise UsageError(f"Workers() got an instance of {self._name}: pass the class itself, or a factory function")
         if self.virtual_time and (self.processes or self.server is not None):
             raise UsageError(
                 "virtual_time=True cannot be used with processes or a server, because they run in real time"

@@ -202,16 +202,20 @@ class Library(Subject):
         if self.checked is LEADER and CAMPAIGN in found and "leader" not in found:
             if not (found[CAMPAIGN] or "close" in found or self.in_processes):
                 raise UsageError(
-                    f"kingslayer cannot stop {name}.campaign in a thread: give processes=True, or add close()"
+                    f"kingslayer cannot stop {name}.campaign while it blocks a thread: pass processes=True, or add a "
+                    "close() method that makes it return"
                 )
             deadline_s = (promises.timeout or 0.0) if promises.deadline is None else promises.deadline
             self.checked, self.promises = ELECTOR, replace(promises, deadline=deadline_s)
         elif promises.deadline is not None:
-            raise UsageError("deadline applies only to a class with a campaign method: use timeout instead")
+            raise UsageError(
+                "the argument `deadline` applies only to a leader election class with a campaign() "
+                "method: use `timeout` instead"
+            )
         kind = self.checked
         if missing := [method for method in kind.required if method not in found]:
             lacks = "leader or campaign" if kind is LEADER else ", ".join(missing)
-            raise ContractError(f"{self._call_of_class} returned an object that lacks {lacks}")
+            raise ContractError(f"{self._call_of_class} returned an object that lacks a required method: {lacks}")
         return {method: found[method] for method in (*kind.required, *kind.optional) if method in found}
 
     def _plan(self, workers: WorkerGroup[Slot], methods: Mapping[str, bool]) -> None:

@@ -144,8 +144,13 @@ class Network:
             self.close()
             node, count = max(self._unread_bytes.items(), key=lambda each: each[1], default=("", 0))
             where = f"for node {node} to read them" if 2 * count > self._waiting_bytes else "in the network"
-            what = f"the nodes flood each other: more than {size_in_words(WAITING_BYTES_MAX)} of messages wait {where}"
-            self._stop.fail(ContractError(what, "keep reading stdin, and send fewer or smaller messages"))
+            what = (
+                f"the nodes flood each other: more than {size_in_words(WAITING_BYTES_MAX)} of "
+                f"messages are waiting {where}"
+            )
+            self._stop.fail(
+                ContractError(what, "make each node keep reading stdin, and send fewer or smaller messages")
+            )
 
     def disconnect(self, node: str) -> None:
         """Drop all messages to a node, because it is dead."""

@@ -67,7 +67,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def __post_init__(self) -> None:
         names = self.names
         if len({*names}) < len(names) or not all(re.fullmatch(r"(?!c\d+$)\w+", name) for name in names):
-            raise UsageError(f"--nodes {self.nodes} is not valid", "give different names, such as n1,n2,n3")
+            raise UsageError(
+                f"--nodes {self.nodes} is not valid",
+                "give unique names of letters, digits and underscores, such as n1,n2,n3; c1, c2 and so on "
+                "are reserved for clients",
+            )
         if not re.fullmatch(r"[1-9]\d{0,8}n?", str(self.concurrency)):
             hint = "give a number of clients, such as 10, or 2n for two on each node"
             raise UsageError(f"--concurrency {self.concurrency} is not valid", hint)
@@ -84,7 +88,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         rest |= {"concurrency": str(rest["concurrency"])} if type(rest.get("concurrency")) is int else {}
         values = {"seed": secrets.randbelow(10**6)} | read_values(OPTIONS, rest, lambda option: option.flag)
         if "bin" not in values:
-            raise UsageError("no program was given", "name it with --bin")
+            raise UsageError("no node program was given to test", "give its path with --bin")
         if not isinstance(args := given.get("args") or (), list | tuple):
             raise UsageError(f"args={args} is not a list", 'write it like ["-v", "2"]')
         return cls(args=tuple(map(str, args)), **values)
@@ -132,9 +136,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             UsageError: it has too many nodes or clients. A stored run of an earlier release may have more.
         """
         if len(self.names) > NODES_MAX:
-            raise UsageError(f"--nodes names {len(self.names):,} nodes", f"give at most {NODES_MAX:,}")
+            raise UsageError(
+                f"--nodes lists {len(self.names):,} nodes, which is too many", f"give at most {NODES_MAX:,}"
+            )
         if self.clients > CLIENTS_MAX:
-            what = f"--concurrency {self.concurrency} makes {self.clients:,} clients"
+            what = f"--concurrency {self.concurrency} would start {self.clients:,} clients, which is too many"
             raise UsageError(what, f"give at most {CLIENTS_MAX:,} for all nodes together")
         return RunConfig(
             subject=SYSTEM,

@@ -243,9 +243,12 @@ class Processes:
         except OSError as error:
             if node := self._nodes.get(name):
                 node.is_needed = False
-            hint = "a script must begin with #! and an installed interpreter; a binary must fit this machine"
+            hint = (
+                "a script must begin with #! and an installed interpreter; a binary must be built for "
+                "this machine's OS and CPU"
+            )
             hint = hint if error.errno in (errno.ENOENT, errno.ENOEXEC) else ""
-            raise UsageError(f"--bin {options.bin} does not start: {error.strerror}", hint) from None
+            raise UsageError(f"--bin {options.bin} cannot be started: {error.strerror}", hint) from None
 
     async def signal(self, name: str, number: int) -> None:
         """Send a signal to a node and its children. If the node ends of it, that is not a failure."""

@@ -96,7 +96,7 @@ def read_arguments(arguments: object) -> dict[str, Any]:
         except UsageError:
             raise wrong from None
     if threading.current_thread() is not threading.main_thread():
-        raise UsageError(f"{who} handles signals: call it from the main thread")
+        raise UsageError(f"{who} installs signal handlers, so it must be called from the main thread")
     with suppress(RuntimeError):
         asyncio.get_running_loop()
         raise UsageError(f"{who} runs its own event loop: call it from a plain function, not from an async one")

@@ -63,7 +63,7 @@ def worker_faults(in_processes: bool, is_async: bool) -> dict[str, str]:
     return {
         **dict.fromkeys(on(Role.WORKER), "" if in_processes else "it needs processes=True"),
         STOP_WORKER: "it is for the workers of a JobQueue",
-        CANCEL: "" if is_async else "it needs async methods that take and give something",
+        CANCEL: "" if is_async else "it needs async methods that acquire and release something, such as a lock",
     }
 
 
@@ -87,7 +87,7 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
             why = "; ".join(
                 f"{each}: {reason}" if each != name else reason for reason, each in reversed(reasons.items())
             )
-            raise UsageError(f"faults={name!r} is not possible here: {why}")
+            raise UsageError(f"faults={name!r} cannot be used in this test: {why}")
         found += (each for each in members if not known[each])
     return [*dict.fromkeys(found)]
 

@@ -44,14 +44,16 @@ def python_arguments(config: RunConfig) -> list[str]:
     name, colons, test = words[1].partition("::") if words[1:] else ("", "", "")
     if not name.endswith(".toml" if is_described else ".py"):
         raise UsageError(
-            "this run was not started from a test or a script, so it cannot be repeated", "put it into a file"
+            "this run was not started from a test or a script, so it cannot be repeated",
+            "move the code that starts the run into a .py file, and run that file",
         )
     here = Path.cwd()
     files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
     near = (each for each in files if each.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(each, here)))
     if (file := next((each for each in near if each.is_file()), None)) is None:
         raise UsageError(
-            f"{name} is not below the current folder", f"go to the folder in which this command works: {config.replay}"
+            f"the run was started from {name}, which is not in the current folder or its subfolders",
+            f"change to the folder from which the run was started with this command: {config.replay}",
         )
     path = f"./{os.path.relpath(file, here)}"
     if is_described:

@@ -77,7 +77,10 @@ class Served(ABC):
         """
         if self.relays[slot].carried_bytes <= before_bytes:
             message = f"the worker {slot} does not use the address that it was given, so no fault can reach it"
-            raise ContractError(f"{message}: let each worker connect to its own address, and share no connections")
+            raise ContractError(
+                f"{message}: make each worker connect to the address that it receives, and do not share "
+                "connections between workers"
+            )
 
 
 class _OneNode(Served):

@@ -115,36 +115,46 @@ class Server:
 
     def __post_init__(self) -> None:
         if self.command and self.container:
-            raise UsageError("a Server takes a command or a container, but not both")
+            raise UsageError("a server takes either `command` or `container`, but not both")
         if not isinstance(self.address, str):
             raise UsageError(f"the server's address is a {type(self.address).__name__}: give a str, {_EXAMPLE}")
         if self.setup and not callable(self.setup):
             words_of(self.setup, "the server's setup")
         if self.init and not (self.command and words_of(self.init, "the server's init")):
-            raise UsageError("init works only for a server that kingslayer starts: give a command, too")
+            raise UsageError("`init` works only for a server that kingslayer starts: give `command`, too")
         if self.system:
             self._check_cluster()
         elif self.nodes != NODES or self.options or self.backend:
-            raise UsageError('nodes, options and backend apply only to a cluster: give a system, such as "etcd"')
+            raise UsageError(
+                "the server's `nodes`, `options` and `backend` apply only to a cluster: also give "
+                '`system`, such as "etcd"'
+            )
         else:
             self._check_address()
 
     def _check_cluster(self) -> None:
         if self.address or self.command or self.container:
             raise UsageError(
-                "a Server with a system cannot have an address, command or container: kingslayer starts it"
+                "the server's `system` cannot be combined with `address`, `command` or `container`, because "
+                "kingslayer starts that system itself: remove those settings"
             )
         if not (isinstance(self.system, str) and isinstance(self.options, Mapping)):
-            raise UsageError('the server\'s system must be a name such as "etcd", and its options a dict')
+            raise UsageError('the server\'s `system` must be a name such as "etcd", and its `options` must be a dict')
         if not (isinstance(self.nodes, int) and 1 <= self.nodes <= NODES_MAX):
             raise UsageError(f"the server cannot have {self.nodes!r} nodes: give a number from 1 to {NODES_MAX}")
         if self.backend not in ("", *LOCAL_BACKENDS):
-            raise UsageError(f"the server cannot run on {self.backend!r}: choose {' or '.join(LOCAL_BACKENDS)}")
+            raise UsageError(
+                f"the server cannot run on the backend {self.backend!r}: choose {' or '.join(LOCAL_BACKENDS)}"
+            )
 
     def _check_address(self) -> None:
         has_port = any(PORT in word for word in self.command_with(PORT, FOLDER))
         if has_port != (PORT in self.address or not self.address):
-            what = f"write {PORT} into both the address and the command" if self.address else f"give one, {_EXAMPLE}"
+            what = (
+                f"use the placeholder {PORT} in both the address and the command, or in neither"
+                if self.address
+                else f"give an address, {_EXAMPLE}"
+            )
             raise UsageError(f"the server's address is not known: {what}")
         self.address_with(1)
 

@@ -113,11 +113,14 @@ def _system(server: Server, seed: int) -> ServerSystem:
     name, _, version = server.system.partition(":")
     if name not in SYSTEMS or not issubclass(kind := resolve_name(SYSTEMS[name]), ServerSystem):
         known = (each for each, path in SYSTEMS.items() if issubclass(resolve_name(path), ServerSystem))
-        raise UsageError(f"the server cannot be the system {name!r}: choose from {', '.join(known)}")
+        raise UsageError(
+            f"the server's `system` is {name!r}, which is not a built-in system that can be used here: choose "
+            f"from {', '.join(known)}"
+        )
     if unknown := [option for option in server.options if option not in kind.info.options]:
         raise UsageError(f"{name} has no option {unknown[0]!r}: choose from {', '.join(kind.info.options)}")
     if server.nodes < kind.info.nodes_min:
-        raise UsageError(f"{name} needs at least {kind.info.nodes_min} nodes, and the server has {server.nodes}")
+        raise UsageError(f"{name} needs at least {kind.info.nodes_min} nodes, but the server has nodes={server.nodes}")
     system: ServerSystem = kind(version, {"seed": seed, **server.options})
     system.backends = [each for each in system.backends if each in LOCAL_BACKENDS]
     return system

@@ -50,7 +50,11 @@ class ServerNode:
         try:
             return await _connect(self.address)
         except OSError as error:
-            why = "its host name is unknown" if isinstance(error, socket.gaierror) else "start it, or give its command"
+            why = (
+                "its host name is unknown"
+                if isinstance(error, socket.gaierror)
+                else "start the server first, or give its `command` so that kingslayer starts it"
+            )
             raise UsageError(f"no server accepts connections at {self.address.endpoint}: {why}") from None
 
     async def signal(self, number: int) -> None:
@@ -153,7 +157,10 @@ class ContainerNode(ServerNode):
         if number == SIGCONT:
             await self._fault.aclose()
         elif number not in (SIGSTOP, SIGKILL):
-            raise UsageError(f"a container cannot be sent {Signals(number).name}", "give the server's command")
+            raise UsageError(
+                f"kingslayer cannot send {Signals(number).name} to a server in a container",
+                "give the server's `command` instead of `container`, or leave out this fault",
+            )
         else:
             fault = processes.kill if number == SIGKILL else processes.pause
             await self._fault.enter_async_context(fault([self._container]))
@@ -184,7 +191,10 @@ def container_of(server: Server) -> find.Container:
     """
     found = find.running_now([name_of(server.container)])
     if len(found) > 1:
-        raise UsageError(f"the server must be a single container: choose from {', '.join(each.name for each in found)}")
+        raise UsageError(
+            "the server must be a single container, but its name matches several: choose one of "
+            f"{', '.join(each.name for each in found)}"
+        )
     return found[0]
 
 
@@ -205,7 +215,10 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
     elif server.command:
         with suppress(OSError):
             await _connect(address)
-            raise UsageError(f"another server listens at {address.endpoint}: stop it, or write {{port}} for a free one")
+            raise UsageError(
+                f"another server already listens at {address.endpoint}: stop it, or write {{port}} in place of the "
+                "port number so that kingslayer picks a free port"
+            )
         log, folder = log_path(), tempfile.mkdtemp(prefix="kingslayer-server-")
         daemon = Daemon(server.command_with(port, folder), log, folder, cwd=server.cwd)
         node = CommandNode(address, daemon, log)
@@ -225,11 +238,11 @@ async def _init(argv: list[str], server: Server) -> None:
     try:
         await asyncio.wait_for(complete(argv, cwd=server.cwd), START_S)
     except TimeoutError:
-        raise ClusterError(f"the server's init did not finish within {START_S:g} s") from None
+        raise ClusterError(f"the server's `init` command did not finish within {START_S:g} s") from None
     except ChildProcessError as error:
-        raise ClusterError(f"the server's init {error}") from None
+        raise ClusterError(f"the server's `init` command {error}") from None
     except OSError as error:
-        raise UsageError(f"the server's init cannot be started: {error}") from None
+        raise UsageError(f"the server's `init` command cannot be started: {error}") from None
 
 
 async def set_up(server: Server, address: Address) -> None:
@@ -245,10 +258,10 @@ async def set_up(server: Server, address: Address) -> None:
     try:
         while failure := await asyncio.wait_for(_try_setup(server, address, caller), START_S):
             if time.monotonic() > end_s:
-                raise ContractError(f"the server's setup was tried for {SETUP_S:g} s, and {failure}")
+                raise ContractError(f"the server's `setup` kept failing for {SETUP_S:g} s; the last attempt {failure}")
             await asyncio.sleep(4 * POLL_S)
     except TimeoutError:
-        raise ContractError(f"the server's setup did not finish within {START_S:g} s") from None
+        raise ContractError(f"the server's `setup` did not finish within {START_S:g} s") from None
     finally:
         caller.end()
 
@@ -259,7 +272,7 @@ async def _try_setup(server: Server, address: Address, caller: Caller) -> str:
         try:
             await caller.call(partial(server.setup, address))
         except (TypeError, NameError, AttributeError) as error:
-            raise ContractError(f"the server's setup raised {describe(error)}") from error
+            raise ContractError(f"the server's `setup` function raised {describe(error)}") from error
         except Exception as error:
             return f"raised {describe(error)}"
         return ""
@@ -268,7 +281,7 @@ async def _try_setup(server: Server, address: Address, caller: Caller) -> str:
     except ChildProcessError as error:
         return str(error)
     except OSError as error:
-        raise UsageError(f"the server's setup cannot be started: {error}") from None
+        raise UsageError(f"the server's `setup` command cannot be started: {error}") from None
     return ""
 
 

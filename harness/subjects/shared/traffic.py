@@ -41,5 +41,5 @@ class Traffic:
         if self._silent >= SILENT_MIN and 2 * self._silent > self._told:
             raise ContractError(
                 f"the worker {slot} bypasses the address that it was given, so connection faults cannot reach "
-                "it: if the server sends clients to another address, give that one as server"
+                "it: if the server redirects clients to another address, pass that address as `server`"
             )

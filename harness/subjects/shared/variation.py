@@ -55,7 +55,9 @@ def varied(config: RunConfig, store: str | os.PathLike[str]) -> tuple[RunConfig,
     try:
         new = msgspec.json.decode(text, type=Variation)
     except msgspec.DecodeError as error:
-        raise UsageError(f"${VARIATION} does not have the format that `kingslayer shrink` writes: {error}") from None
+        raise UsageError(
+            f"the environment variable ${VARIATION} does not have the format that `kingslayer shrink` writes: {error}"
+        ) from None
     if new.check != _name(config):
         return config, store
     replay = f"{VARIATION}={command_line([text])} {config.replay}"

@@ -217,7 +217,7 @@ def split_pairs(words: Sequence[str]) -> dict[str, str]:
     for word in words:
         name, equals, value = word.partition("=")
         if not (name and equals):
-            raise ValueError(f"{word!r} is not NAME=VALUE")
+            raise ValueError(f"{word!r} is not in the form NAME=VALUE")
         found[name] = value
     return found
 
@@ -231,6 +231,6 @@ def _convert(value: Any, kind: type) -> Any:
     if kind in (int, float) and not isinstance(value, bool):
         number = kind(value)  # also of text, and of numpy's numbers
         if not isinstance(value, str) and number != value and not math.isnan(number):
-            raise ValueError("it has a fraction")
+            raise ValueError("the value is not a whole number")
         return number
     return msgspec.convert(value, kind, strict=False)

@@ -79,7 +79,7 @@ def _read(path: Path, language: str, parse: Callable[[str], Any], kind: type[T],
 def _without_repeats(members: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found := dict(members)) < len(members):
         ((name, _),) = Counter(name for name, _ in members).most_common(1)
-        raise UsageError(f'an object has the field "{name}" twice')
+        raise UsageError(f'a JSON object has the field "{name}" twice')
     return found
 
 
@@ -97,7 +97,7 @@ def _check_scalars(value: Any, name: str) -> None:
     elif isinstance(value, int) and abs(value) >= _INTEGER_MAX:
         raise UsageError(TOO_MANY_DIGITS)
     elif isinstance(value, str) and value.encode(errors="ignore").decode() != value:
-        raise UsageError(f"{name} has half of a surrogate pair")
+        raise UsageError(f"{name} is not valid Unicode: it contains half of a UTF-16 surrogate pair")
 
 
 def _retype(text: str, error: str) -> str:

@@ -38,8 +38,8 @@ COMMAND: Final = (
 )
 
 LOST: Final = (
-    "its own error is printed above; if there is none, find out what killed it, such as the kernel when the machine "
-    "has no memory left, then run again"
+    "see the error output of that process above; if there is none, check whether it was killed, for example for "
+    "lack of memory, then run again"
 )
 
 _GONE: Final = "the client process has ended"
@@ -91,7 +91,9 @@ class Host:
             raise
         if answer.error is not None:
             await host.end()
-            raise ClusterError(f"client process {name} did not start: {answer.error}", "its own error is printed above")
+            raise ClusterError(
+                f"client process {name} did not start: {answer.error}", "see the error output of that process above"
+            )
         return host
 
     @property
