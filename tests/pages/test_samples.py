@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -15,6 +16,7 @@ import pytest
 from kingslayer.clusters.systems.etcd.install import install
 from tests.chance import Unlucky
 from tests.pages import stage
+from tests.real import web_containers
 from tests.source import ROOT
 from tests.test_docs import PAGES, blocks, samples
 
@@ -26,6 +28,7 @@ IN_REAL_TIME = {
     "how-to-maelstrom.md",
     "how-to-programs.md",
     "how-to-binary.md",
+    "how-to-containers.md",
     "how-to-exact.md",
     "how-to-jobs.md",
     "how-to-own-system.md",
@@ -36,6 +39,7 @@ NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
 """A file of a package that the page asks its reader to install."""
 FILES = {
     "walkthrough.md": {"kingslayer.toml": "toml"},
+    "how-to-containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
     "how-to-functions.md": {"test_queue.py": "python"},
     "how-to-import.md": {"ops.csv": "text"},
     "how-to-jobs.md": {"test_jobs.py": "python"},
@@ -69,6 +73,16 @@ def prepare(page: Path, folder: Path) -> None:
         (folder / f"etcd-{version}").symlink_to(Path(install(version).command[0]).parent)
 
 
+def start_containers(folder, request):
+    """Start the compose file of a page, with an image that needs no registry."""
+    web_containers.ensure_image()
+    file = folder / "compose.yaml"
+    file.write_text(file.read_text().replace("image: busybox", f"image: {web_containers.IMAGE}"))
+    compose = [*(["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]), "-p", "shop"]
+    request.addfinalizer(lambda: subprocess.run([*compose, "down", "--timeout", "0"], cwd=folder, check=True))
+    subprocess.run([*compose, "up", "-d"], cwd=folder, check=True)
+
+
 @pytest.mark.parametrize(
     "page",
     [
@@ -79,11 +93,13 @@ def prepare(page: Path, folder: Path) -> None:
         if samples(page)
     ],
 )
-def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path) -> None:
+def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, request) -> None:
     """The samples of a page, one after the other in one folder, end with a verdict and print what the page shows."""
     if not NEEDS.get(page.name, page).exists():
         pytest.skip(f"there is no {NEEDS[page.name]}")
     prepare(page, tmp_path)
+    if (tmp_path / "compose.yaml").exists():
+        start_containers(tmp_path, request)
     environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}", "COLUMNS": "100"}
     in_real_time = page.name in IN_REAL_TIME
     for command, sample in samples(page):
