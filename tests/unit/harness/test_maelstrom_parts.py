@@ -163,7 +163,7 @@ def test_a_program_that_does_not_start_is_explained(tmp_path: Path, monkeypatch:
     path.chmod(0o700)
     with pytest.raises(UsageError) as caught:
         maelstrom(path)
-    assert gives(caught.value, path.name, "start")
+    assert gives(caught.value, path.name, "Exec format error")
     monkeypatch.setattr(run, "INIT_S", 0.05)
     with pytest.raises(ContractError, match=r'n0 .*"init"'):
         maelstrom("sleep", "99", nodes=1)

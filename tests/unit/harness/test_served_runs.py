@@ -253,10 +253,10 @@ def test_a_server_gets_its_init_and_its_setup_before_the_workers():
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        ({"init": "sh -c 'echo no space; exit 1'"}, r"init .*\b1\b.*no space"),
-        ({"setup": "sh -c 'echo no table; exit 1'"}, r"setup .*\b1\b.*no table"),
-        ({"setup": lambda: None}, "setup .*TypeError"),
-        ({"setup": "./missing"}, "setup .*missing"),
+        ({"init": "sh -c 'echo no space; exit 1'"}, r"\binit\b.*\b1\b.*no space"),
+        ({"setup": "sh -c 'echo no table; exit 1'"}, r"\bsetup\b.*\b1\b.*no table"),
+        ({"setup": lambda: None}, r"\bsetup\b.*TypeError"),
+        ({"setup": "./missing"}, r"\bsetup\b.*missing"),
     ],
 )
 def test_a_step_of_the_server_that_fails_gets_one_line(keys, said, monkeypatch):
