@@ -74,8 +74,9 @@ def test_offsets_that_are_off_by_one_end_the_final_polls(maelstrom: Maelstrom, t
 def test_final_reads_keep_their_pace(maelstrom: Maelstrom, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each malformed reply gives the client a new process."""
     monkeypatch.setattr(run, "FINAL_S", 1)
-    with pytest.raises(Inconclusive, match="expected a list"):
+    with pytest.raises(Inconclusive) as caught:
         maelstrom(*program("wrong_name"), nodes=1, time_limit=1, rate=10)
+    assert gives(caught.value, "n0", "stdout", "list")
     assert RunFolder(tmp_path / "latest").summary().ops.invoke < 40
 
 
