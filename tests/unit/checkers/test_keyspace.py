@@ -132,7 +132,7 @@ def test_what_cannot_be_decided_is_an_error(wording) -> None:
     """The error names the event, or the reason."""
     with wording.raises(HistoryError, "event 1", "txn", "ok"):
         Keyspace().check(History([Op(0, 0, 0, "invoke", "txn", value=[]), Op(1, 1, 0, "ok", "txn", value=[["put"]])]))
-    with wording.raises(HistoryError, "put", 1):
+    with wording.raises(HistoryError, "key a", 1):
         kinds((0, PUT[1]), (0, PUT[1]), (1, [seen(1)]), outcomes="??")
 
 

@@ -286,7 +286,7 @@ def test_what_is_wrong_to_ask_for(system: type[Memory | Noop], wording) -> None:
         name = "n1"
 
     nodes: list[Node] = [Elsewhere()]  # type: ignore[list-item]
-    with wording.raises(UsageError, "memory"):
+    with wording.raises(UsageError, system.name, "simulated"):
         asyncio.run(system().boot(nodes))
 
 

@@ -207,8 +207,8 @@ def test_a_rule_too_many_is_an_error(wording) -> None:
 
 
 @pytest.mark.usefixtures("hasty")
-@pytest.mark.parametrize(("value", "state"), [(PAUSE_N2, "paused"), (KILL_N2, "dead")])
-def test_a_signal_that_does_not_take_effect_is_an_error(value: dict[str, Any], state: str, wording) -> None:
+@pytest.mark.parametrize(("value", "name"), [(PAUSE_N2, "SIGSTOP"), (KILL_N2, "SIGKILL")])
+def test_a_signal_that_does_not_take_effect_is_an_error(value: dict[str, Any], name: str, wording) -> None:
     """It is an error if a server goes on running after a pause or a kill."""
 
     async def story(cluster: Cluster, nemesis: Nemesis) -> None:
@@ -216,7 +216,7 @@ def test_a_signal_that_does_not_take_effect_is_an_error(value: dict[str, Any], s
 
         node: Any = cluster.nodes["n2"]
         node.signal = ignore
-        with wording.raises(FaultError, state, "n2"):
+        with wording.raises(FaultError, name, "n2"):
             await nemesis.invoke(inject(value))
         assert await nemesis.heal_all() == []
 
