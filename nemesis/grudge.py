@@ -8,7 +8,7 @@ from typing import Literal, get_args
 Shape = Literal["halves", "one", "majority", "majorities-ring", "bridge", "isolate-leader", "one-way"]
 SHAPES: tuple[Shape, ...] = get_args(Shape)
 
-NODES_MIN: Mapping[Shape, int] = {"majority": 3, "bridge": 3, "majorities-ring": 4}
+NODES_MIN: Mapping[str, int] = {"majority": 3, "bridge": 3, "majorities-ring": 4}
 """The smallest cluster for a shape. It is 2 for shapes that are not listed."""
 
 Grudge = dict[str, frozenset[str]]
@@ -18,6 +18,14 @@ Grudge = dict[str, frozenset[str]]
 def possible_shapes(count: int) -> list[Shape]:
     """Return the shapes that cut something in a cluster of `count` nodes, in the order of SHAPES."""
     return [shape for shape in SHAPES if count >= NODES_MIN.get(shape, 2)]
+
+
+def check_order(shape: Shape | Literal["all"], order: Sequence[str]) -> None:
+    """Raise ValueError if an order of nodes cannot have a shape."""
+    if twice := [name for name in order if order.count(name) > 1]:
+        raise ValueError(f"`order` names {twice[0]} more than once")
+    if len(order) < (least := NODES_MIN.get(shape, 2)):
+        raise ValueError(f'shape = "{shape}" needs at least {least} nodes in `order`, which has {len(order)}')
 
 
 def grudge(shape: Shape, order: Sequence[str], leader: str | None = None) -> Grudge:

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from kingslayer.api.protocols import Cluster
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.grudge import Grudge, Shape, grudge, possible_shapes
+from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
 from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
@@ -26,10 +26,7 @@ class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True
     order: tuple[str, ...]
 
     def __post_init__(self) -> None:
-        count = len(self.order)
-        known = self.shape == "all" or self.shape in possible_shapes(count)
-        if len(set(self.order)) < count or not known or count < 2:
-            raise ValueError(f"`order` must not repeat a node, and must name enough nodes for the shape {self.shape}")
+        check_order(self.shape, self.order)
         if not self.effects():
             raise ValueError(f"the fault would have no effect: give at least one of {', '.join(EFFECT_FIELDS)}")
         super().__post_init__()

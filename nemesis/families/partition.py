@@ -13,7 +13,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
-from kingslayer.nemesis.grudge import Grudge, Shape, grudge, possible_shapes
+from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.targets import Params
 from kingslayer.text.short_forms import plain
@@ -38,8 +38,7 @@ class PartitionParams(Params, frozen=True):
     heal: Literal["quick", "natural"] = "quick"
 
     def __post_init__(self) -> None:
-        if len(set(self.order)) < len(self.order) or self.shape not in possible_shapes(len(self.order)):
-            raise ValueError(f"`order` must not repeat a node, and must name enough nodes for the shape {self.shape}")
+        check_order(self.shape, self.order)
 
     def named(self) -> set[str]:
         return set(self.order)

@@ -52,7 +52,7 @@ def choose_version(version: str, versions: Sequence[str], system: str) -> str:
         UsageError: the version is not known.
     """
     if version and version not in versions:
-        raise UsageError(f"{system} {version} is not a known version", f"choose one of {', '.join(versions)}")
+        raise UsageError(f"kingslayer knows no version {version} of {system}", f"known versions: {', '.join(versions)}")
     return version or versions[-1]
 
 

@@ -218,7 +218,8 @@ class Collector:
         """
         place = Place(self._path, line)
         if kind not in TYPES:
-            hint = f"say which of these it means, for example with {command_line(['--rename', f'{cut(kind)}=ok'])}"
+            rename = command_line(["--rename", f"{cut(kind)}=TYPE"])
+            hint = f"say which of these it means with {rename}, where TYPE is one of the four"
             raise place.error(f"the event type {kind} is not invoke, ok, fail or info", hint)
         if isinstance(process, str):
             if not is_no_client(process, f):

@@ -346,7 +346,8 @@ class History:
             why: what is wrong; without it the error shows the value.
         """
         shown = why or json.dumps(event.value, ensure_ascii=False)[:200]
-        message = f"{self.source}: event {event.index}: {event.f} {event.type} has a malformed value: {shown}"
+        what = f"the {event.type} event of the operation `{event.f}` has a malformed value"
+        message = f"{self.source}: event {event.index}: {what}: {shown}"
         return HistoryError(
             message, "did you choose the right model? docs/reference-models.md shows the values that each model expects"
         )
