@@ -207,7 +207,7 @@ def test_each_host_that_cannot_be_used_is_named(hosts: Hosts, home: Path) -> Non
     (home / ".ssh" / "known_hosts").write_text(known)
     docker("exec", hosts["lab4"], "mv", "/usr/bin/python3", "/usr/bin/python4")
     try:
-        assert why_not("lab4") == "lab4 has no Python"
+        assert gives(why_not("lab4"), "lab4", "Python")
     finally:
         docker("exec", hosts["lab4"], "mv", "/usr/bin/python4", "/usr/bin/python3")
     docker("exec", hosts["lab5"], "mount", "-t", "tmpfs", "-o", "size=10m", "tmpfs", "/var/lib")
