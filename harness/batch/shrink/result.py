@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from kingslayer.harness.batch.shrink.cases import FIRST_S, Case
+from kingslayer.harness.batch.shrink.cases import BOOT_S, FIRST_S, Case
 from kingslayer.harness.batch.shrink.changes import smaller
 from kingslayer.harness.batch.shrink.rates import tries_needed
 from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
@@ -18,6 +18,9 @@ MISS_MAX: Final = 0.07
 MISS: Final = 0.01
 TEST_S: Final = 72.0
 """Within this time, a test aims at MISS, and at a rate that is lower than the estimate."""
+TEST_S_MAX: Final = 90.0
+CUT_MAX: Final = 3
+"""To fit into that time, the runs of a test get at most this many times shorter. They need operations for a verdict."""
 UNKNOWN: Final = 0.5
 """Stands in for the rate if a signal came before the anomaly did."""
 RUN_S_MAX: Final = 300.0
@@ -48,6 +51,9 @@ def sized(case: Case, tally: Tally) -> Sized:
         runs = math.ceil(tries * case.try_s / RUN_S_MAX)
         case = case.times(max(case.tries, math.ceil(tries / runs)))
         tries = runs * case.tries
+    elif case.is_repeated and rate.hits and not is_simulated(case.config):  # only first episodes have failed
+        fitting = int(((TEST_S_MAX / runs) - BOOT_S - FIRST_S) / case.try_s)
+        case = case.times(min(case.tries, max(fitting, math.ceil(case.tries / CUT_MAX))))
     if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
         case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
     return Sized(case, runs, (1 - chance) ** tries)

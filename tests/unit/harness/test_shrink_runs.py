@@ -158,6 +158,15 @@ def test_the_test_is_reliable_and_short(chance):
     assert (test.runs, test.case.config.time_limit_s <= 75) == (1, True)
 
 
+def test_a_single_early_hit_gives_many_short_runs():
+    """So little evidence needs many runs, and nothing says that their later episodes help."""
+    case = episode(step("kill", 0, 0.5)).changed(system="etcd", backend="netns")
+    test = sized(case, Tally(Rate(1, 1), Rate(1, 1)))
+    assert test.miss <= 0.07
+    assert 1 < test.case.tries < case.tries
+    assert test.runs * (test.case.config.time_limit_s + BOOT_S) <= 90
+
+
 def test_an_anomaly_of_the_first_episode_needs_more_runs():
     """More episodes would be no more chances."""
     test = sized(PAUSE, Tally(Rate(4, 22), Rate(4, 10)))
