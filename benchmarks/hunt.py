@@ -1,6 +1,6 @@
 """How many faults a hunt injects in a minute: python -m benchmarks.hunt [SYSTEM [MINUTES]].
 
-It compares one job, one job for each CPU, and the default, which is as many as the machine bears.
+It compares one job with the default, which is as many as the machine bears.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from pathlib import Path
 from subprocess import run
 
 from kingslayer.harness.batch.children import COMMAND
-from kingslayer.platforms import cpu_count
 
 REAL = True
 TINY = {"system": "coordinator", "minutes": 0.01, "options": "--time-limit 3 --nodes 1 --nemesis kill"}
@@ -38,7 +37,7 @@ def measure(words: list[str]) -> str:
 def main(system: str = "etcd", minutes: float = 4, *, options: str = "") -> None:
     """Print the figures."""
     words = [system, "--backend", "netns", "--seed", "1", "--for", f"{60 * minutes:g}s", *options.split()]
-    for jobs in ("1", str(cpu_count()), ""):
+    for jobs in ("1", ""):
         print(f"--jobs {jobs or 'not given'}: {measure([*words, '--jobs', jobs] if jobs else words)}", flush=True)
 
 
