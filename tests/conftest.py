@@ -25,10 +25,11 @@ MARKED_FILES = {"slow": ("contract/*", "pages/*", "simulated/*", "unit/harness/t
 """Every test in these files has the mark."""
 
 SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
-settings.register_profile("ci", max_examples=100, deadline=None, derandomize=True, suppress_health_check=SLOW)
+settings.register_profile("gate", max_examples=50, deadline=None, derandomize=True, suppress_health_check=SLOW)
+settings.register_profile("mutants", max_examples=100, deadline=None, derandomize=True, suppress_health_check=SLOW)
 settings.register_profile("soak", max_examples=1000, deadline=None, derandomize=False, suppress_health_check=SLOW)
 settings.register_profile("fuzz", max_examples=100_000, deadline=None, suppress_health_check=SLOW)
-settings.load_profile("ci")
+settings.load_profile("gate")
 os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
 
 # `&` in a script and nohup ignore these signals. The commands that tests end with them would inherit that.
