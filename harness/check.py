@@ -89,10 +89,8 @@ def check(
     start = time.perf_counter()
     progress.begin(f"reading {name_of(path)}")
     if folder and choices != detect.NO_CHOICES:
-        raise UsageError(
-            f"{path} is a stored run, so options for imported files do not apply",
-            "remove those options, or give a history file instead of the folder",
-        )
+        hint = "remove those options, or give a history file instead of the folder"
+        raise UsageError(f"{path} is a stored run, so options for imported files do not apply", hint)
     choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
     if not folder:
         choices, limits = _for_files(model, choices, limits)

@@ -102,10 +102,8 @@ def judge(
     causes = [verdict.cause, *(each.cause for each in problems), Cause.INTERRUPTED if interrupted else Cause.UNDECIDED]
     if status == "valid" and not counts.ok:
         status, causes = "unknown", [*causes, Cause.TOO_FEW_OPERATIONS]
-        remarks = (
-            f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict",
-            *remarks,
-        )
+        why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
+        remarks = (why, *remarks)
     return Summary(
         verdict=status,
         cause=None if status in ("valid", "invalid") else gravest(causes),

@@ -51,7 +51,7 @@ class Health(msgspec.Struct, frozen=True):
         """What to do without a majority."""
         if self.refusal:
             return (
-                f"{self.refusal}. That node is running, but refuses requests. If it was restarted with --alone, "
+                f"{self.refusal}. That node is running, but refuses requests. If it went on without this node, "
                 "delete this node's folder, and add it again with `kingslayer team serve --join`"
             )
         return "start the nodes that are down. If they are lost for good, see `kingslayer team serve --alone`"

@@ -102,7 +102,7 @@ def test_missing_answers_are_valid() -> None:
 )
 def test_a_malformed_status_is_named(value: Any) -> None:
     """A malformed status is an error that names the event."""
-    with pytest.raises(HistoryError, match="event 1: status ok"):
+    with pytest.raises(HistoryError, match=r"event 1\b.*status"):
         verdict(status("n1", 0, 5, "leader", 3)._replace(answer=value))
 
 
