@@ -19,8 +19,8 @@ MISS: Final = 0.01
 TEST_S: Final = 72.0
 """Within this time, a test aims at MISS, and at a rate that is lower than the estimate."""
 TEST_S_MAX: Final = 90.0
-CUT_MAX: Final = 3
-"""To fit into that time, the runs of a test get at most this many times shorter. They need operations for a verdict."""
+FACTOR_MAX: Final = 3
+"""To suit that time, the runs of a test get at most this many times shorter or longer than those that were measured."""
 UNKNOWN: Final = 0.5
 """Stands in for the rate if a signal came before the anomaly did."""
 RUN_S_MAX: Final = 300.0
@@ -51,12 +51,23 @@ def sized(case: Case, tally: Tally) -> Sized:
         runs = math.ceil(tries * case.try_s / RUN_S_MAX)
         case = case.times(max(case.tries, math.ceil(tries / runs)))
         tries = runs * case.tries
-    elif case.is_repeated and rate.hits and not is_simulated(case.config):  # only first episodes have failed
-        fitting = int(((TEST_S_MAX / runs) - BOOT_S - FIRST_S) / case.try_s)
-        case = case.times(min(case.tries, max(fitting, math.ceil(case.tries / CUT_MAX))))
+    elif rate.hits and not is_simulated(case.config):
+        case = _fitted(case, TEST_S_MAX / runs - BOOT_S)
     if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
         case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
     return Sized(case, runs, (1 - chance) ** tries)
+
+
+def _fitted(case: Case, run_s: float) -> Case:
+    """Return a case that is repeated as a whole, with a length that suits runs of up to `run_s`."""
+    if case.is_repeated:  # only first episodes have failed
+        fitting = int((run_s - FIRST_S) / case.try_s)
+        return case.times(min(case.tries, max(fitting, math.ceil(case.tries / FACTOR_MAX))))
+    if case.steps:
+        return case
+    # With few clients, the seed fixes the operation at which the anomaly comes. A slower machine reaches it later.
+    limit_s = case.config.time_limit_s
+    return case.changed(time_limit_s=max(limit_s, min(FACTOR_MAX * limit_s, math.floor(run_s))))
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:

@@ -167,6 +167,14 @@ def test_a_single_early_hit_gives_many_short_runs():
     assert test.runs * (test.case.config.time_limit_s + BOOT_S) <= 90
 
 
+@pytest.mark.parametrize(("measured_s", "test_s"), [(8, 24), (30, 40), (60, 60)])
+def test_a_test_without_faults_has_time_for_a_slower_machine(measured_s, test_s):
+    """It would otherwise end before the operation that shows the anomaly."""
+    case = Case(MIXED.config, ()).changed(system="etcd", backend="netns", time_limit_s=measured_s)
+    test = sized(case, Tally(Rate(10, 10), Rate(10, 10)))
+    assert (test.runs, test.case.config.time_limit_s) == (2, test_s)
+
+
 def test_an_anomaly_of_the_first_episode_needs_more_runs():
     """More episodes would be no more chances."""
     test = sized(PAUSE, Tally(Rate(4, 22), Rate(4, 10)))
