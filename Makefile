@@ -55,7 +55,7 @@ fetch: .venv/.kernels  ## fetch the servers and build the images that `make test
 	$(BIN)/python -m tests.fetch
 
 # The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
-test: .venv/.stamp  ## the gate: lint, types, the manual, and every test that needs no luck (15 minutes on two cores)
+test: .venv/.stamp  ## the gate: lint, types, the manual, and every test that needs no luck (15 to 25 minutes on two cores)
 	$(BIN)/python -m tests.same_host $(MAKE) --no-print-directory --jobs 4 --keep-going $(SYNC) real local lint docs
 
 local: fetch  ## a part of the gate: the tests that start no cluster
