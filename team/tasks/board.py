@@ -259,7 +259,7 @@ class Board:
                 origins |= dict.fromkeys(new, origins[card.id])
                 level += new
         if name in origins:
-            hint = "tasks in a dependency cycle would never start. Drop the other dependency first"
+            hint = "tasks in a dependency cycle would never start. Leave out one dependency of the cycle"
             raise UsageError(
                 f"the task {name} cannot wait for {origins[name]}: through that dependency, it would wait for itself",
                 hint,
