@@ -57,7 +57,6 @@ def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jo
     from kingslayer.harness.batch.shrink import run
 
     minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
-    progress.begin("shrinking")
     with progress.shown(60 * minutes):
         found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, jobs=jobs, scheduler=scheduler)
     output.lines(found.rates)

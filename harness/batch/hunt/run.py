@@ -143,7 +143,6 @@ class _Hunting:
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), FIRST_S_MIN * (not self._tried))
             )
-            progress.begin(f"shrinking: {left[0].identity}")
             if (one := _try(left[0], seconds, to, self._place, self._tell)) is None:
                 return False
             self._tried.append(one)

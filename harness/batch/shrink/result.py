@@ -90,7 +90,11 @@ def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: boo
         lines.append(f"It appeared in {runs}{episodes}.{source}")
     if needless := [*_needless(failed, case)]:
         lines.append(f"These did not matter: {', '.join(needless)}.")
-    lines += [f"It appeared in {_of(shrinker, each)} {words}." for words, each in _controls(shrinker, case)]
+    for words, each in _controls(shrinker, case):
+        if shrinker.tally(each).runs.hits:
+            lines.append(f"It also appeared {words}, but only in {_of(shrinker, each)}.")
+        else:
+            lines.append(f"It appeared in {_of(shrinker, each)} {words}.")
     if is_stopped:
         lines.append("The search was stopped.")
     elif not (shrinker.is_minimal and is_new):
@@ -123,10 +127,12 @@ def _needless(failed: Case, case: Case) -> Iterator[str]:
 
 
 def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
-    """Return the changes of a case with which the anomaly never appeared."""
+    """Return the changes of a case with which the anomaly appeared rarely or never."""
     dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
-    tried = ((words, each, shrinker.tally(each).runs) for words, each in dropped)
-    return [*{words: each for words, each, runs in tried if runs.tries and not runs.hits}.items()][:LINES_MAX]
+    tried = ((words, each, shrinker.tally(each)) for words, each in dropped)
+    return [*{words: each for words, each, tally in tried if tally.runs.tries and not tally.is_thin}.items()][
+        :LINES_MAX
+    ]
 
 
 def _of(shrinker: Shrinker, case: Case) -> str:

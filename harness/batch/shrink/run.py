@@ -26,6 +26,7 @@ from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.onset import onset
 from kingslayer.reports.words import amount
+from kingslayer.text import progress
 
 
 class Shrunk(NamedTuple):
@@ -85,6 +86,7 @@ def shrink(
     """
     budget = Budget.from_now(60 * minutes)
     failure = read_failure(path, kind, tell)
+    progress.begin(f"shrinking: {failure.goal.identity}")  # the check of the stored run had steps of its own
     config = failure.case.config
     place = Place(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
     check_possible(config, place)

@@ -23,7 +23,8 @@ RUNS_MAX: Final = 8
 """At most this many runs decide on a smaller case."""
 FINAL_RUNS: Final = 10
 """This many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
-_THIN: Final = "; the anomaly appears, but a fixed system might not get a verdict in such a run"
+_RARE: Final = "the anomaly appears rarely or never"
+_THIN: Final = "a fixed system might not get a verdict"
 
 
 class Tally(NamedTuple):
@@ -197,11 +198,11 @@ class Shrinker:
             verdicts = [(each, self._is_good(each.case)) for each in changes]
             for words, case in (each for each, is_good in verdicts if is_good is False):
                 self.dropped[words] = case
-                self._tell(f"dropped: {words}{_THIN * self.tally(case).is_thin}")
+                self._tell(f"rejected: {words}, {_THIN if self.tally(case).is_thin else _RARE}")
             for words, case in [each for each, is_good in verdicts if is_good][:1]:
                 self.kept.append(case)
                 self._note_rate()
-                self._tell(f"kept: {words}")
+                self._tell(f"accepted: {words}, the anomaly still appears")
         self.is_minimal = True
 
     def _changes(self) -> Iterator[Change]:

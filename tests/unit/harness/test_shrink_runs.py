@@ -30,6 +30,7 @@ from kingslayer.history.onset import Onset
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, Step, When
+from kingslayer.text import progress
 from tests.wording import gives
 
 CONFIG = RunConfig(system="memory", workload="lock", nemesis=("partition", "pause", "kill", "clock"), time_limit_s=90)
@@ -147,6 +148,15 @@ def test_the_header_says_what_matters(wording):
     shrinker = search(lambda case, _: "pause" in kinds(case) and case.config.nodes >= 3, [BOTH])
     lines = explanation(MIXED, shrinker.kept[-1], shrinker, is_stopped=False)
     wording("\n".join(lines), "pause", "10 of 10", "kill", "3 nodes", "1 node")
+
+
+def test_the_header_names_a_fault_that_only_raises_the_rate():
+    """Otherwise a reader would look for a bug that needs both faults."""
+    shrinker = Shrinker(Dice(lambda *_: 1), lambda _: None)
+    alone = BOTH.having(BOTH.steps[1:])
+    list(shrinker._run([alone]))
+    shrinker.kept, shrinker.dropped = [BOTH], {next(changes.fewer_faults(BOTH)).words: alone}
+    assert any(gives(line, "also", "kill", "1 of 1") for line in explanation(MIXED, BOTH, shrinker, is_stopped=False))
 
 
 @pytest.mark.parametrize("chance", [0.2, 0.35, 0.9])
@@ -276,6 +286,16 @@ def test_without_time_for_a_search_the_run_is_only_measured(stored, tmp_path, mo
     first, second = (shrink(stored.folder.path, tmp_path, print, kind="", minutes=0, jobs=1).test for _ in "12")
     assert (first.stem.startswith("test_my_kv_1_register"), second.stem) == (True, f"{first.stem}_2")
     assert gives(first.read_text(), "10 of 10", "5 faults")
+
+
+def test_a_terminal_shows_a_bar_during_the_runs(stored, tmp_path, monkeypatch):
+    """The check of the stored run ends its own step, which must not end the bar."""
+    written = []
+    monkeypatch.setattr(progress, "_write", written.append)
+    monkeypatch.setattr(Shrinker, "shrink", lambda *_: progress._LINE.show())
+    with progress.shown(60):
+        shrink(stored.folder.path, tmp_path, print, kind="", minutes=1, jobs=1)
+    assert gives(written[0], "[", "of 60 s", "shrinking")
 
 
 def test_a_wrong_kind_is_refused(stored, tmp_path):
