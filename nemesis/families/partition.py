@@ -79,7 +79,7 @@ class Partition:
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every directed link. An open link must deliver them, and a cut one must count them."""
-        return await _measure(self._group.nodes, self._cut, "the partition did not take effect")
+        return await _measure(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
 
     async def heal(self) -> dict[str, Any]:
         """Open every link of every node, and measure them all."""
@@ -137,8 +137,8 @@ def _objections(
     """
     counted = {name for name, count in dropped.items() if count}
     wrong = {
-        "does not hear": others - cut - heard,
-        "drops packets of": (others - cut) & dropped.keys(),
+        "should hear, but does not hear": others - cut - heard,
+        "wrongly drops packets of": (others - cut) & dropped.keys(),
         "still hears": cut & heard,
         "has counted no dropped packets of": cut - heard - counted,
     }
