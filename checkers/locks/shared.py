@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -26,8 +26,7 @@ class AtMostHolders:
 
     Detects: "too many holders".
 
-    Cannot detect: a permit that is lost while others still circulate; grants of unknown outcome; without
-    `checks_owner`, anything after the first late release.
+    Cannot detect: grants of unknown outcome; without `checks_owner`, anything after the first late release.
 
     Cost: O(n log n + n k), with k holders at a time.
 
@@ -49,8 +48,7 @@ class AtMostHolders:
         """Report the first grant that is one too many."""
         holds, remarks = _holds(history, self.timeout_s, self.checks_owner)
         most = 1
-        for _, pairs in groupby(conflicts(holds), key=lambda pair: pair[1].grant.row):
-            others, (last, *_) = zip(*pairs, strict=True)
+        for others, last in crowds(holds):
             if len(others) >= self.permits:
                 return verdict_of(self.name, [self._finding(others[-self.permits :], last)])
             most = max(most, len(others) + 1)
@@ -115,6 +113,13 @@ class ReadersOrWriter:
         )
         events = events_of(*filter(None, (first.grant, first.ending, second.grant)))
         return Finding("writer not alone", summary, events, wrong=second.grant, why=f"But {why}.")
+
+
+def crowds(holds: Sequence[Hold]) -> Iterator[tuple[Sequence[Hold], Hold]]:
+    """Yield each hold that began while others lasted, after those others."""
+    for _, pairs in groupby(conflicts(holds), key=lambda pair: pair[1].grant.row):
+        others, (last, *_) = zip(*pairs, strict=True)
+        yield others, last
 
 
 def _reads(hold: Hold) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -65,7 +65,7 @@ class Delivery:
             f"{last} found no task (tasks missing: {len(missing)})"
         )
         suspects = [claim for claim in unknown if claim.completion and claim.completion.time > cause.begin_ns][:1]
-        summary += "".join(f"; {_told(claim)}" for claim in suspects)
+        summary += "".join(f"; {told(claim)}" for claim in suspects)
         evidence = events_of(cause, *suspects, empty[0], empty[-1])
         return verdict_of(self.name, [Finding("lost task", summary, evidence, task)])
 
@@ -110,41 +110,45 @@ class Succession:
             return verdict_of(self.name, ())
         grant, ending, lives = last.grant, last.ending, Lives(history)
         retry = _answered_retry(history, last)
-        kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not _is_given_back(history, hold)}
-        is_given_back = not kept
-        settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
-        doubts = [each for each in operations if lives.is_in_doubt(each) and each.row not in settled]
+        kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
+        doubts = doubts_of(history, holds, kept)
         if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
             doubts.append(ending)  # a fault may have kept it from the server
-        gone_ns = [
-            life.gone_ns if self._ends(each) and (life := lives.of(each)) else NEVER_COMPLETES for each in doubts
-        ]
-        refusals = _last_refusals(history, max(gone_ns, default=0))
+        refusals = _last_refusals(history, max((self.gone_ns(each, lives) for each in doubts), default=0))
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
         cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
-        since = f"; {_told(cause)}" if cause else ""
-        if not ((is_given_back or self.expires) and asked_for(self.wait_s, refusals)):
+        since = f"; {told(cause)}" if cause else ""
+        if not ((not kept or self.expires) and asked_for(self.wait_s, refusals)):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason,))
-        why = "was given back" if is_given_back and not (cause and self.expires) else "should have expired"
+        why = "was given back" if not (kept or (cause and self.expires)) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
-        summary += f"; {_told(ending)}, and it was tried again" if retry and ending else ""
+        summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
         evidence = events_of(*filter(None, (grant, ending, retry, cause, refusals[0], refusals[-1])))
         return verdict_of(
             self.name, [Finding("stuck", summary + since, evidence, why=f"But it {why}.", wrong=refusals[-1])]
         )
 
-    def _ends(self, call: Operation) -> bool:
-        """Return whether what a call may have left behind must end when its worker is gone."""
-        return self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
+    def gone_ns(self, call: Operation, lives: Lives) -> int:
+        """Return when the worker of a call was gone, if what the call may have left behind must end then."""
+        must_end = self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
+        return life.gone_ns if must_end and (life := lives.of(call)) else NEVER_COMPLETES
+
+
+def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) -> list[Operation]:
+    """Return the calls of unknown outcome that may have left a lock taken. `kept` has the rows of unreleased grants."""
+    lives = Lives(history)
+    settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
+    return [each for each in history.operations() if lives.is_in_doubt(each) and each.row not in settled]
 
 
 def _releases(hold: Hold) -> list[Operation]:
     return [each for each in (hold.ending, *hold.retries) if each and each.invocation.f == "release"]
 
 
-def _is_given_back(history: History, hold: Hold) -> bool:
+def is_given_back(history: History, hold: Hold) -> bool:
+    """Return whether the library has answered that a worker no longer has its lock."""
     ending = hold.ending
     return bool((ending and ending.answer and ending.invocation.f != "die") or _answered_retry(history, hold))
 
@@ -163,7 +167,7 @@ def _answered_retry(history: History, hold: Hold) -> Operation | None:
     return retry if is_answered and not is_disturbed else None
 
 
-def _told(call: Operation) -> str:
+def told(call: Operation) -> str:
     """Return what became of a call that did not succeed."""
     error = call.completion and call.completion.error
     return f'the {call.invocation.f} of {name_of(call)} at {seconds(call.begin_ns)[0]} ended with "{error}"'
@@ -173,10 +177,12 @@ def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
     """Return the refused requests for a task, the lock or the leadership after the last success and the last heal."""
     healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
     busy_ns = max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
-    refused = (each for each in history.operations([*GRANTS]) if each.outcome == "fail" and each.begin_ns > busy_ns)
-    return [
-        each for each in refused if each.completion and each.completion.observed is not UNSET
-    ]  # an error is not a refusal
+    return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > busy_ns]
+
+
+def is_refusal(call: Operation) -> bool:
+    """Return whether the library said no to a request for a task, a lock or the leadership. An error is no refusal."""
+    return call.invocation.f in GRANTS and call.outcome == "fail" and call.events[-1].observed is not UNSET
 
 
 def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:

@@ -7,7 +7,7 @@ import re
 import socket
 import struct
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -74,6 +74,7 @@ class Relay:
         carried: how many bytes have come, by route.
         accepted, refused: how many connections have come, and how many of them the server has refused, by route.
         hits: how many connections the last trouble has hit, by route.
+        gate: is awaited with the route before a request is forwarded. If it returns False, the connection is reset.
     """
 
     def __init__(self, targets: Sequence[tuple[str, int]], ip: str = "", aliases: Mapping[str, str] = {}) -> None:
@@ -87,6 +88,7 @@ class Relay:
         self.accepted: Counter[int] = Counter()
         self.refused: Counter[int] = Counter()
         self.hits: Counter[int] = Counter()
+        self.gate: Callable[[int], Awaitable[bool]] | None = None
         self._servers: list[asyncio.Server] = []
         self._connections: set[Connection] = set()
         self._trouble: Trouble | None = None
@@ -181,6 +183,8 @@ class Relay:
         while data := await reader.read(PIECE_BYTES):
             self.carried[connection.route] += len(data)
             data = self.passing(connection, direction, data)
+            if direction == "requests" and (gate := self.gate) and not await gate(connection.route):
+                raise ConnectionResetError
             if self._trouble is not None:
                 await self._disturb(self._trouble, connection, direction, data, writer)
             else:

@@ -10,9 +10,9 @@ import asyncio
 import itertools
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from kingslayer.api.errors import ClusterError
@@ -85,6 +85,21 @@ class RelayLink:
     def lead_to(self, target: tuple[str, int]) -> None:
         """Replace the first target, for new connections."""
         self._relay.targets[0] = target
+
+    @contextmanager
+    def gated(self, may_pass: Callable[[], Coroutine[Any, Any, bool]]) -> Iterator[None]:
+        """Inside the block, hold each request until `may_pass` has returned, which runs on the caller's event loop."""
+        loop = asyncio.get_running_loop()
+
+        async def gate(route: int) -> bool:
+            is_test = route == self._test_route
+            return is_test or await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(may_pass(), loop))
+
+        self._relay.gate = gate
+        try:
+            yield
+        finally:
+            self._relay.gate = None
 
     async def disturb(self, trouble: Trouble) -> None:
         await self._there(_called(lambda: self._relay.disturb(trouble)))

@@ -7,6 +7,7 @@ from kingslayer.checkers.elections.belief import OneBeliever
 from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.locks.holders import HOLDS_MIN, OneHolder
 from kingslayer.checkers.locks.outcomes import Outcomes
+from kingslayer.checkers.locks.permits import AllPermits
 from kingslayer.checkers.locks.reach import Reach
 from kingslayer.checkers.locks.renewals import Renewal
 from kingslayer.checkers.locks.shared import AtMostHolders, ReadersOrWriter
@@ -40,8 +41,9 @@ def criteria(record: RunRecord) -> Criteria:
     progress = Delivery(wait_s, expires) if record.config.workload == "claims" else succession
     untested = f"expiry was not tested: that needs a time_limit of at least {TIMEOUTS_MIN} times the timeout"
     renewal = [Renewal(promises.timeout, promises.checks_owner)] if promises.renews and promises.timeout else []
+    permits = [AllPermits(promises.permits, succession)] if promises.permits and promises.is_shared else []
     return Criteria(
-        lambda: [_exclusion(promises), *renewal, progress, Outcomes(promises.patience), reach(promises)],
+        lambda: [_exclusion(promises), *renewal, progress, *permits, Outcomes(promises.patience), reach(promises)],
         Stats(min_ok_ratio=0, often=HOLDS_MIN),  # most calls lose their race
         [untested] if promises.timeout and not expires else [],
     )

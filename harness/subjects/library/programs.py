@@ -11,7 +11,7 @@ import os
 import secrets
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import PIPE
@@ -22,6 +22,7 @@ import msgspec
 from kingslayer.api.errors import ContractError, Definite, HarnessError, Indefinite, NotLeader, OpError, UsageError
 from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.clusters.relay.links import RelayLink
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Unsupported
 from kingslayer.clusters.systems.described.program import PROTOCOL, Answer, answer_in, result_of
@@ -48,6 +49,8 @@ RETRY_S: Final = 0.5
 """The wait before a program that has ended by itself is started again, or one that could not connect is asked again."""
 FOR_EVER_S: Final = 86_400.0
 """The time to live that a lock is asked for if it is not meant to expire."""
+REQUESTS_MAX: Final = 6
+"""Faults come before the requests of a call up to this number. A call that polls would have no end of places."""
 
 
 @dataclass
@@ -275,10 +278,11 @@ class _Lock(_Running):
     async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> bool | None:
         """Return whether `acquire` got the lock, and None for `release`."""
         try:
-            if method == "acquire":
-                self._grant = await self._take_lock()
-            else:
-                await self._result(method, {"grant": self._grant})
+            with self._watching(trap):
+                if method == "acquire":
+                    self._grant = await self._take_lock()
+                else:
+                    await self._result(method, {"grant": self._grant})
         except AnsweredNo:
             if method == "acquire":
                 return False
@@ -291,6 +295,25 @@ class _Lock(_Running):
             await trap.reached(END)
             await self._require_running()
         return method == "acquire" or None
+
+    def _watching(self, trap: Trap | None) -> AbstractContextManager[None]:
+        """Let a fault come between two requests of a call. The program's code is hidden, but its link shows them.
+
+        The link holds the second request back, so the server sees a worker that was hit just before it sent that one.
+        """
+        if trap is None or (link := self._launcher.links.get(self._slot)) is None:
+            return nullcontext()
+        numbers = itertools.count(1)
+
+        async def may_pass() -> bool:
+            if 1 < (number := next(numbers)) <= REQUESTS_MAX:
+                trap.passed.add(place := f"its request {number}")
+                if number == trap.aim.request or trap.aim.includes(place):
+                    await trap.reached(place)
+                    await self._awake.wait()
+            return not self.has_ended
+
+        return link.gated(may_pass)
 
     async def _take_lock(self) -> dict[str, Any]:
         """Return the grant, with its key as in the protocol of client programs."""
@@ -359,6 +382,7 @@ class Launcher:
     """Starts and removes the programs of one run. Implements slots.Starter.
 
     Attributes:
+        links: of the slots to the server; empty without a server.
         key: names the lock, and is a part of the workers' names. No earlier run has left anything under it.
         has_begun: whether the first programs were ready. Until then, a program that exits ends the run.
         has_led: is set when the first elector leads.
@@ -369,6 +393,7 @@ class Launcher:
     program: Program
     promises: Promises
     run: Run
+    links: Mapping[str, RelayLink]
     key: str = field(default_factory=lambda: f"kingslayer-{secrets.token_hex(3)}")
     has_begun: bool = False
     has_led: asyncio.Event = field(default_factory=asyncio.Event)
@@ -440,9 +465,11 @@ class Launcher:
 
 
 @asynccontextmanager
-async def launching(program: Program, promises: Promises, run: Run) -> AsyncIterator[Launcher]:
+async def launching(
+    program: Program, promises: Promises, run: Run, links: Mapping[str, RelayLink]
+) -> AsyncIterator[Launcher]:
     """Yield the launcher of a run's programs. None of their processes is left after the block."""
-    launcher = Launcher(program, promises, run)
+    launcher = Launcher(program, promises, run, links)
     try:
         yield launcher
     finally:

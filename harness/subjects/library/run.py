@@ -88,7 +88,7 @@ class Workers:
         return self._check(LOCK)
 
     def check_semaphore(self, permits: int) -> Summary:
-        """Check that at most `permits` workers hold the semaphore at once, and that somebody gets it when it is free.
+        """Check that at most `permits` workers hold the semaphore at once, and that no permit is lost.
 
         The methods are those of `check_lock`. There must be more workers than permits.
         """

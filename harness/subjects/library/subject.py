@@ -40,7 +40,7 @@ from kingslayer.harness.subjects.library.work import Work, newcomers
 from kingslayer.harness.subjects.shared.checks import current_test
 from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
-from kingslayer.harness.subjects.shared.served import FolderOf, nemesis_of, server_faults, serving
+from kingslayer.harness.subjects.shared.served import FolderOf, Served, nemesis_of, server_faults, serving
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.server_cluster import cluster_of
 from kingslayer.history.causes import Cause
@@ -71,7 +71,7 @@ class Kind(NamedTuple):
 
 CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("fail",))
 LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
-SEMAPHORE: Final = LOCK._replace(name="semaphore")
+SEMAPHORE: Final = LOCK._replace(name="semaphore", steps=Work.semaphore)
 READ_WRITE: Final = Kind("read-write", Work.lock, ("acquire_read", "acquire_write", "release"))
 LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
 ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
@@ -131,7 +131,7 @@ class Library(Subject):
                 serve = serving(self.server, names, FolderOf(run), self._cluster)
                 server = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = server.relays
-            starter = await stack.enter_async_context(self._starting(run))
+            starter = await stack.enter_async_context(self._starting(run, server))
             for name in names:
                 workers.nodes[name] = Slot(name, server.address(name) if server else None, self.recipe, starter)
                 stack.push_async_callback(workers.nodes[name].close)
@@ -155,9 +155,9 @@ class Library(Subject):
                 settings=msgspec.to_builtins(self.promises),
             )
 
-    def _starting(self, run: Run) -> AbstractAsyncContextManager[Starter | None]:
+    def _starting(self, run: Run, server: Served | None) -> AbstractAsyncContextManager[Starter | None]:
         if isinstance(self.recipe.connect, Program):
-            return launching(self.recipe.connect, self.promises, run)
+            return launching(self.recipe.connect, self.promises, run, server.relays if server else {})
         return forking(self.config.system, self.recipe) if self.in_processes else nullcontext()
 
     async def _await_methods(self, slot: Slot, board: Board) -> Mapping[str, bool]:

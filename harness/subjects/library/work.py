@@ -20,6 +20,7 @@ from kingslayer.checkers.locks.shared import READ, WRITE
 from kingslayer.checkers.locks.workers import AGAIN
 from kingslayer.generator.script import Script
 from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.filling import Filling
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
 from kingslayer.history.op import Call, EventType
 
@@ -130,6 +131,11 @@ class Work:
     _probe: str = ""
     _believed_s: dict[str, float] = field(default_factory=dict)
     _behaviours: Iterator[str] = field(default_factory=lambda: iter(FIRST_BEHAVIOURS))
+    _filling: Filling = field(init=False)
+
+    def __post_init__(self) -> None:
+        permits, attempt_s = self.promises.permits or 1, self.promises.longest_hold_s
+        self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._patient)
 
     def start(self, steps: Callable[[Work, str, Random], Script], slot: str, random: Random) -> Script:
         """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
@@ -179,6 +185,12 @@ class Work:
                 yield from self._hold(slot, Call("release"), random)
                 if is_last:
                     return
+
+    def semaphore(self, slot: str, random: Random) -> Script:
+        """Use the semaphore as a lock, and at the end take all its permits."""
+        yield from self.lock(slot, random)
+        if self.promises.is_shared:
+            yield from self._filling.steps(slot)
 
     def leader(self, slot: str, random: Random) -> Script:
         """Ask who leads. A leader goes on asking for some rounds, and then resigns or dies."""

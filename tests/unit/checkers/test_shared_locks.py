@@ -5,10 +5,11 @@ import math
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kingslayer.checkers.locks.permits import AllPermits
 from kingslayer.checkers.locks.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from kingslayer.checkers.tasks.delivery import Succession
-from tests.unit.checkers.histories import history
-from tests.unit.checkers.test_function_checkers import REFUSALS, did, kinds
+from tests.unit.checkers.histories import fault, history
+from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
 
 def hold(process, begin, end, mode=None):
@@ -68,6 +69,64 @@ def test_a_shared_lock_is_stuck_only_if_all_have_given_it_back():
     """A reader that was killed may keep the writers out."""
     shared, first, last = Succession(10, expires=False, is_shared=True), hold(0, 0, 1, READ), hold(1, 2, 3, READ)
     assert (kinds(shared, first, last, *REFUSALS), kinds(shared, first[0], last, *REFUSALS)) == (["stuck"], [])
+
+
+def refused(slot, at):
+    """Return a refused request."""
+    return did(slot, "acquire", at, at + 0.1, "fail")._replace(node=f"w{slot}", answer=None)
+
+
+LASTING, EXPIRING = (AllPermits(2, Succession(10, expires, is_shared=True)) for expires in (False, True))
+ONE_OF_TWO = [hold(1, 9, 30), *(refused(2 + at % 2, at) for at in range(10, 22))]
+"""One worker holds a permit, and two others are refused in turn."""
+
+
+def test_a_lost_permit(wording):
+    """It is no anomaly if the semaphore is full, fills up later, or was not asked for long enough after the heal."""
+    (found,) = LASTING.check(history(ONE_OF_TWO)).anomalies
+    assert found.kind == "stuck"
+    wording(found.summary, 2, 12, 1)
+    for twin in (hold(0, 8, 30), hold(0, 25, 26), fault("reset", 1, 15)):
+        verdict = LASTING.check(history([*ONE_OF_TWO, twin]))
+        assert (verdict.status, verdict.anomalies) == ("valid", ())
+
+
+def test_refusals_that_prove_no_loss_get_a_remark():
+    """They may have lost a race, or the permit may be reserved for a worker that has not asked again."""
+    races = [refused(4, at + 0.05) for at in range(10, 22)]
+    for twin in (races, refused(4, 5)):
+        verdict = LASTING.check(history([*ONE_OF_TWO, twin]))
+        assert (verdict.status, len(verdict.reasons)) == ("valid", 1)
+
+
+def test_a_permit_in_doubt_is_lost_only_if_it_must_expire():
+    """A worker died with it, or had a call of unknown outcome and is gone."""
+    grant, release = hold(0, 0, 1)
+    for ops in ([grant], [grant._replace(kind="info")], [grant, release._replace(kind="info")]):
+        assert kinds(EXPIRING, *ONE_OF_TWO, ops, gone("w0", 2, 2)) == ["stuck"]
+        assert kinds(EXPIRING, *ONE_OF_TWO, ops, gone("w0", 2, 15)) == []
+        assert LASTING.check(history([*ONE_OF_TWO, ops, gone("w0", 2, 2), fault("reset", 0, 3)])).status == "unknown"
+
+
+OUTCOMES = st.sampled_from(["ok", "ok", "fail", "info"])
+
+
+@given(st.lists(st.tuples(OUTCOMES, OUTCOMES), max_size=4), st.integers(0, 3), st.integers(2, 3))
+@settings(max_examples=100, deadline=None)
+def test_permits_agree_with_a_search(turns, holders, permits):
+    """A permit is lost only if one is free whatever the calls did; and always then, if all of them were clear."""
+    ops, taken = [hold(10 + number, 9 + number / 5, 30) for number in range(holders)], {holders}
+    for process, (got, given_back) in enumerate(turns):
+        grant, release = hold(process, 2 * process, 2 * process + 1)
+        ops += [grant._replace(kind=got), *[release._replace(kind=given_back)] * (got == "ok")]
+        ops.append(gone(f"w{process}", 2 * process + 1.5, 2 * process + 1.5))
+        left = {"ok": {"ok": [0], "fail": [1], "info": [0, 1]}[given_back], "fail": [0], "info": [0, 1]}[got]
+        taken = {count + more for count in taken for more in left}
+    ops += [fault("reset", 0, 8), *(refused(20, at) for at in range(10, 22))]
+    if kinds(AllPermits(permits, LASTING.succession), *ops):
+        assert max(taken) < permits
+    else:
+        assert max(taken) >= permits or taken != {holders}
 
 
 def explained(left, fits, timeout, now=0, held=frozenset()):

@@ -113,7 +113,10 @@ class Queue:
 
 
 class Beating(Lease):
-    """A heartbeat renews the lease. With the bug "stale", it goes on after a refused release, and renews any lease."""
+    """A heartbeat renews the lease.
+
+    With the bug "stale", it goes on after a refused release, and renews any lease. With "idle", it renews nothing.
+    """
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -124,7 +127,8 @@ class Beating(Lease):
         renew = f"UPDATE lease SET until = {NOW} + ? WHERE until > {NOW} AND (owner = ? OR ?)"
         while not self.closed.wait(self.timeout_s / 4):
             if self.holds:
-                self.beats.execute(renew, [self.timeout_s, self.worker, self.bug == "stale"])
+                owner = "nobody" if self.bug == "idle" else self.worker
+                self.beats.execute(renew, [self.timeout_s, owner, self.bug == "stale"])
         self.beats.close()
 
     def acquire(self):

@@ -61,6 +61,24 @@ def test_a_semaphore():
         workers("race").check_semaphore(2)
 
 
+class TwoSteps(Shared):
+    """A permit gets its expiry by a second request."""
+
+    async def acquire(self):
+        if is_taken := await super().acquire():
+            hold, self.holds[self.worker] = self.holds[self.worker], ("permit", 1e18)
+            await asyncio.sleep(0.001)
+            self.holds[self.worker] = hold
+        return is_taken
+
+
+def test_a_semaphore_that_loses_one_permit_is_stuck():
+    """The other permit still goes from worker to worker."""
+    leaking = InVirtualTime(partial(TwoSteps, {}, ""), timeout=0.4, checks_owner=True, faults="cancel", time_limit=3)
+    with pytest.raises(AnomalyFound, match=r"(?s)^stuck.*all\s+2\s+permits"):
+        leaking.check_semaphore(2)
+
+
 @pytest.mark.parametrize("permits", [0, 4, "2", None, True])
 def test_a_semaphore_needs_more_workers_than_permits(permits):
     """Otherwise nobody would be refused."""

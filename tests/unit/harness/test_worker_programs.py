@@ -19,6 +19,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.described import Described
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from tests.source import ROOT
+from tests.unit.harness.served_locks import COMMAND
 from tests.wording import gives
 
 ELECTOR = "exec 9>lock; flock 9; echo leading; sleep 1000"
@@ -88,6 +89,44 @@ def test_a_correct_lock_is_valid_while_its_holder_is_paused_and_killed():
     )
     summary = run(file, schedule=faults).summary
     assert (summary.verdict, [each.verified for each in summary.faults]) == ("valid", [True, True])
+
+
+SERVED_LOCK = """
+exec 3<>/dev/tcp/${KINGSLAYER_SERVER/://}
+ask() { echo "$1 $KINGSLAYER_WORKER $2" >&3 && read -r said <&3 || said=lost; }
+while read -r request; do
+  case $request in
+    *'"acquire"'*) ask acquire $1; [ $said = yes ] && ask release 0.31 ;;  # a release with a time renews the lease
+    *'"release"'*) ask release ;;
+    *) said=yes ;;
+  esac
+  case $said in yes) said=ok ;; lost) said=info ;; esac
+  echo '{"type": "'$said'"}'
+done
+"""
+
+
+def in_two_steps(first_lease_s, **keys):
+    """Describe a lock whose second request sets its expiry."""
+    server = f"[server]\ncommand = {json.dumps([*map(str, COMMAND)])}"
+    keys |= {"program": f"bash worker.sh {first_lease_s}", "timeout": 0.3, "checks_owner": True}
+    return describe("lock", SERVED_LOCK, server, **keys)
+
+
+def test_a_kill_comes_between_two_requests_of_a_program():
+    """The second one never arrives, so the lock keeps the long lease that the first one gave it."""
+    kill = {"kind": "kill-worker", "start_s": 0.5, "stop_s": 0.6, "params": {"call": "take", "request": 2}}
+    result = run(in_two_steps(999, faults="kill", time_limit=1.2, patience=1), schedule=schedule(kill))
+    assert [each.params["at"] for each in result.history.faults] == ["its request 2"]
+    assert kinds(result) == ["stuck"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("first_lease_s", "found"), [(999, ["stuck"]), (0.31, [])], ids=["broken", "correct"])
+def test_a_program_that_sets_its_expiry_too_late_is_found(first_lease_s, found):
+    """The planned faults find the place."""
+    result = run(in_two_steps(first_lease_s, faults="workers", count=3, time_limit=None, patience=3))
+    assert (kinds(result), result.summary.verdict) == (found, "invalid" if found else "valid")
 
 
 def test_a_lock_that_everybody_gets_is_found_by_the_command():

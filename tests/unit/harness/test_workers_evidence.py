@@ -1,7 +1,6 @@
 """Broken locks and queues that need a rare situation to show, each beside its correct twin."""
 
 import asyncio
-import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -9,16 +8,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from kingslayer import AnomalyFound, Inconclusive, Server, UsageError, Workers
+from kingslayer import AnomalyFound, Inconclusive, UsageError, Workers
 from kingslayer.harness.run.observer import Progress
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import progress
-from tests import job_queue
-from tests.unit.harness.file_libraries import AsyncSweeping, Beating, Sweeping
 from tests.wording import gives
 
 InVirtualTime = partial(Workers, virtual_time=True, count=3, seed=1)
-WARNINGS_PASS = pytest.mark.filterwarnings("ignore:the run is valid")
 
 
 @pytest.fixture(autouse=True)
@@ -119,10 +115,9 @@ class Tokens:
         return token is not None and self.server.get("lock") is token and bool(self.server.pop("lock"))
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 11))])
-def test_a_cancelled_release_is_tried_again(seed):
+def test_a_cancelled_release_is_tried_again():
     """A lock whose object has dropped its token by then is stuck."""
-    workers = partial(InVirtualTime, faults="cancel", time_limit=4, patience=2, seed=seed)
+    workers = partial(InVirtualTime, faults="cancel", time_limit=4, patience=2)
     assert workers(partial(Tokens, {}, False)).check_lock().verdict == "valid"
     assert found(workers(partial(Tokens, {}, True)).check_lock) == {"stuck"}
 
@@ -190,56 +185,3 @@ def test_a_long_run_shows_its_progress(monkeypatch, capsys):
     for second in (9, 10, 19):
         lines.progress(Progress(second, 52, {"invoke": 1204}, ["cancel"]))
     assert capsys.readouterr().err == "kingslayer: Lock-lock: 10 of 52 s, 1,204 calls, now cancel\n"
-
-
-def verdict_of(check, bug):
-    """Return the kinds of the anomalies if there is a bug, and else the verdict."""
-    return found(check) if bug else check().verdict
-
-
-@pytest.mark.soak
-@WARNINGS_PASS
-@pytest.mark.parametrize("queue", [Sweeping, AsyncSweeping])
-@pytest.mark.parametrize(("bug", "expected"), [("two steps", {"lost task"}), ("", "valid")], ids=["broken", "correct"])
-def test_a_kill_comes_at_a_request_that_few_calls_send(tmp_path, queue, bug, expected):
-    """Expired tasks are put back in two steps."""
-    workers = Workers(
-        partial(queue, tmp_path, 0.5, bug), count=3, processes=True, faults="kill", timeout=0.5, patience=4
-    )
-    assert verdict_of(workers.check_claims, bug) == expected
-
-
-@pytest.mark.soak
-@WARNINGS_PASS
-@pytest.mark.parametrize(("bug", "expected"), [("stale", {"stuck"}), ("", "valid")], ids=["broken", "correct"])
-def test_a_pause_outlasts_a_lease_that_is_longer_than_the_timeout(tmp_path, bug, expected):
-    """The bug needs a late release, and then the death of another holder."""
-    lock = partial(Beating, tmp_path, 2, bug)
-    workers = Workers(lock, count=4, processes=True, faults="all", timeout=1, patience=4, renews=not bug)
-    assert verdict_of(workers.check_lock, bug) == expected
-
-
-class Served:
-    """A client of the server in tests/job_queue.py."""
-
-    def __init__(self, worker, address):
-        self.ask = partial(job_queue.ask, address)
-
-    def submit(self, task):
-        self.ask(f"add {task}")
-
-    def claim(self):
-        return self.ask("take") or None
-
-    def complete(self, task):
-        self.ask(f"done {task}")
-
-
-@pytest.mark.soak
-@WARNINGS_PASS
-@pytest.mark.parametrize(("bug", "expected"), [("amnesic", {"lost task"}), ("", "valid")], ids=["broken", "correct"])
-def test_a_queue_has_a_backlog_when_its_server_is_killed(bug, expected):
-    """The claims that the dead server refuses do not explain what it forgets."""
-    server = Server(command=[sys.executable, job_queue.__file__, "serve", "{port}", "{folder}", bug or "leases"])
-    workers = Workers(Served, server=server, faults="kill-server", count=3, timeout=0.4, time_limit=8, patience=3)
-    assert verdict_of(workers.check_claims, bug) == expected

@@ -1,0 +1,109 @@
+"""The checker of progress for semaphores: no permit is lost."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.locks.holders import Hold, holds_of
+from kingslayer.checkers.locks.shared import crowds
+from kingslayer.checkers.locks.workers import Lives
+from kingslayer.checkers.tasks.delivery import Succession, asked_for, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.words import seconds
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.verdict import Verdict
+
+
+@dataclass(frozen=True, slots=True)
+class AllPermits:
+    """After the last fault, workers can hold all permits of a semaphore at once.
+
+    Detects: "stuck": the semaphore is never full again, and refuses its workers for `wait_s` although a permit is free.
+
+    Cannot detect: the loss of a permit if `acquire` waits and never refuses, which gets a remark. If nothing expires,
+    a dead worker or a call of unknown outcome may keep a permit, and the verdict is unknown.
+
+    Cost: O(n log n + n k), with k holders at a time.
+
+    Why it is sound: the wait is that of Succession. It begins when every permit that no worker holds was given back or
+    has begun to expire. A refusal counts only if no other call overlaps it, so it has lost no race. It also counts only
+    if every worker without a permit is refused before the next grant or release, so no permit was reserved for a worker
+    that waits in line. The rule assumes that a release frees its permit before the next holders give theirs back.
+
+    Args:
+        permits: how many workers may hold the semaphore at once.
+        succession: says how long workers may have to ask, and whether permits expire.
+    """
+
+    permits: int
+    succession: Succession
+    name = "permits"
+
+    def check(self, history: History) -> Verdict:
+        """Look at the time after the last heal, and after the semaphore was last full."""
+        holds, wait_s = holds_of(history, None).get(None, []), self.succession.wait_s
+        full = [last.grant for others, last in crowds(holds) if len(others) + 1 >= self.permits]
+        healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
+        since_ns = max([0, *healed_ns, *(grant.end_ns for grant in full)])
+        if max((each.events[-1].time for each in history.operations()), default=0) - since_ns < wait_s * 1e9:
+            return verdict_of(self.name, ())
+        never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
+        doubts = self._doubts(history, holds)
+        since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
+        stalls = [*self._stalls(history, holds, since_ns)]
+        refusals = [each for _, refused in stalls for each in refused]
+        if not asked_for(wait_s, refusals):
+            is_in_use = any(hold.grant.end_ns > since_ns for hold in holds)  # or else Succession gives the verdict
+            return verdict_of(self.name, (), reasons=[f"{never}, so a lost permit is not ruled out"] * is_in_use)
+        holders, refused = max(reversed(stalls), key=lambda stall: len(stall[0]))
+        summary = f"{never}: {len(refusals):,} calls were refused while at most {len(holders)} were held"
+        if keeper := next((call for call, end_ns in doubts if end_ns == NEVER_COMPLETES), None):
+            reason = f"{summary}; the {keeper.invocation.f} at {seconds(keeper.begin_ns)[0]} may have left one taken"
+            return Verdict(status="unknown", reasons=(f"{reason}, and nothing is known to expire",))
+        lost_ns = full[-1].begin_ns if full else 0
+        suspects = [call for call, _ in doubts if call.outcome == "info" and call.events[-1].time > lost_ns][:1]
+        summary += "".join(f"; {told(call)}" for call in suspects)
+        evidence = events_of(*full[-1:], *suspects, refusals[0], *(hold.grant for hold in holders), refused[-1])
+        why = f"But only {len(holders)} of {self.permits} permits were held."
+        return verdict_of(self.name, [Finding("stuck", summary, evidence, why=why, wrong=refused[-1])])
+
+    def _doubts(self, history: History, holds: Sequence[Hold]) -> list[tuple[Operation, int]]:
+        """Return the calls that may have left a permit taken, each with the time from which it must come back."""
+        lives, rules = Lives(history), self.succession
+        kept = [hold for hold in holds if not is_given_back(history, hold)]
+        unknown = doubts_of(history, holds, {hold.grant.row for hold in kept})
+        found = [(call, rules.gone_ns(call, lives)) for call in unknown]
+        for hold in kept:
+            if hold.ending is None and lives.of(hold.grant):
+                found.append((hold.grant, rules.gone_ns(hold.grant, lives)))
+            elif hold.ending:
+                found.append((hold.ending, hold.ending.events[-1].time if rules.expires else NEVER_COMPLETES))
+        return found
+
+    def _stalls(
+        self, history: History, holds: Sequence[Hold], since_ns: int
+    ) -> Iterator[tuple[list[Hold], list[Operation]]]:
+        """Yield the holds and the refusals of each time in which a permit was free, and no worker could get it."""
+        slots = {each.invocation.node for each in history.operations() if each.begin_ns > since_ns}
+        holds = [hold for hold in holds if hold.until_ns > since_ns]
+        for refused in _lone_refusals([*history.operations()], since_ns):
+            holders = [hold for hold in holds if hold.grant.end_ns < refused[0].begin_ns < hold.until_ns]
+            served = {each.invocation.node for each in (*refused, *(hold.grant for hold in holders))}
+            if len(holders) < self.permits and served >= slots:
+                yield holders, refused
+
+
+def _lone_refusals(operations: Sequence[Operation], since_ns: int) -> Iterator[list[Operation]]:
+    """Yield the refusals that overlap no other call, in groups between which something else happened."""
+    group: list[Operation] = []
+    busy_ns = since_ns
+    for call, following in zip_longest(operations, operations[1:]):
+        end_ns = call.completion.time if call.completion else NEVER_COMPLETES
+        if is_refusal(call) and busy_ns < call.begin_ns and (following is None or end_ns < following.begin_ns):
+            group.append(call)
+        if group and (following is None or not is_refusal(following)):
+            yield group
+            group = []
+        busy_ns = max(busy_ns, end_ns)
