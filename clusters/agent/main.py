@@ -36,6 +36,7 @@ from kingslayer.clusters.agent.processes import (
     adopt_orphans,
     judge,
     thread_states,
+    wait_until_loaded,
 )
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user, spawn
 
@@ -222,6 +223,7 @@ class Agent:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
                 machine.server = spawn_in(machine, root, argv, **options)
+        wait_until_loaded(machine.server.pid)
         for part in self.parts.values():
             part.server_started()
         return machine.server.pid

@@ -9,9 +9,11 @@ import contextlib
 import ctypes
 import os
 import signal
+import time
 from collections.abc import Callable, Collection, Iterable
 
 TOOL_TIMEOUT_S = 5.0
+LOAD_TIMEOUT_S = 2.0
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 
@@ -55,6 +57,20 @@ def is_runtime(pid: int) -> bool:
     with contextlib.suppress(OSError), open(f"/proc/{pid}/comm", "rb") as file:
         return file.read().startswith(b"runc:[")
     return False
+
+
+def wait_until_loaded(pid: int) -> None:
+    """Wait until the kernel has loaded the program of a new child, or the child has ended.
+
+    Popen returns in the middle of exec, when the child has neither its program nor a vDSO. Its command line comes last.
+    """
+    deadline_s = time.monotonic() + LOAD_TIMEOUT_S
+    with contextlib.suppress(OSError):
+        while time.monotonic() < deadline_s:
+            with open(f"/proc/{pid}/cmdline", "rb") as words, open(f"/proc/{pid}/stat") as stat:
+                if words.read(1) or parse_stat(stat.read())[1] == "Z":
+                    return
+            time.sleep(0.001)
 
 
 def descendants(root: int, parent_of: dict[int, int]) -> set[int]:

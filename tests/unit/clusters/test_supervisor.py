@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.clusters.agent.processes import state_of
+from kingslayer.clusters.agent.processes import state_of, wait_until_loaded
 from kingslayer.clusters.processes.daemon import Daemon
 from kingslayer.clusters.processes.supervised import Supervised
 
@@ -119,3 +119,14 @@ def test_nothing_outlives_a_killed_harness(tmp_path):
         harness.kill()
         wait_until(lambda: not folder.exists())
         assert state_of([daemon]) == "dead"
+
+
+def test_a_new_child_is_loaded_before_its_clock_is_skewed():
+    """Without the wait, a few children in a hundred have no vDSO yet. A child that has ended ends the wait."""
+    for _ in range(200):
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=os.setsid) as child:
+            wait_until_loaded(child.pid)
+            assert "[vdso]" in Path(f"/proc/{child.pid}/maps").read_text()
+    with subprocess.Popen(["true"]) as child:
+        wait_until(lambda: state_of([child.pid]) == "dead")
+        wait_until_loaded(child.pid)
