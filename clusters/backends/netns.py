@@ -94,7 +94,7 @@ class NetnsBackend(RemoteBackend):
         shared = {str(path): str(path) for path in (*paths, folder, sys.prefix, sys.base_prefix)}
 
         async def start(name: str, ip: str) -> RemoteNode:
-            agent = await self.open_agent(AgentConnection.open(namespaces.UNSHARE, name, python=sys.executable))
+            agent = await self.open_agent(self.start_agent(name))
             pid, port = agent.program.pid, self.port_of(ip)
             link(f"link add {port} type veth peer name eth0 netns {pid}\nlink set {port} master {self._bridge} up\n")
             inside = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
@@ -106,6 +106,10 @@ class NetnsBackend(RemoteBackend):
         link(f"link add {bridge} type bridge\naddress add {harness}/24 dev {bridge}\nlink set {bridge} up\n")
         self.harness = HarnessEndpoint(harness)
         return list[Node](await self.start_nodes(map(start, names, addresses)))
+
+    async def start_agent(self, name: str) -> AgentConnection:
+        """Start the agent of a node in new namespaces. It raises what AgentConnection.open does."""
+        return await AgentConnection.open(namespaces.UNSHARE, name, python=sys.executable)
 
     def port_of(self, ip: str) -> str:
         """Return the name of the bridge's link to a node."""

@@ -7,17 +7,30 @@ from pathlib import Path
 
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.agent.processes import tool
+from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.netns import NetnsBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
+from kingslayer.harness.exact.agents import ForkedAgent
 from kingslayer.harness.exact.machine import Machine
 
 
 class GuestBackend(NetnsBackend):
-    """Network namespaces with the threads and the links of a machine. It lacks nothing, whatever the host lacks."""
+    """Network namespaces with the threads and the links of a machine. It lacks nothing, whatever the host lacks.
 
-    def __init__(self, machine: Machine) -> None:
+    Args:
+        machine: of the run.
+        nodes: how many agents it starts at once; none on the host, which only plans with it.
+    """
+
+    def __init__(self, machine: Machine, nodes: int = 0) -> None:
         super().__init__("exact")
         self.lacks, self._machine = {}, machine
+        self._forked = [ForkedAgent() for _ in range(nodes)]
+
+    async def start_agent(self, name: str) -> AgentConnection:
+        program = self._forked.pop(0)
+        await program.connect()
+        return AgentConnection(name, program)
 
     def describe(self) -> str:
         return f"netns in an exact guest: {self._machine}"

@@ -39,7 +39,9 @@ SILENT_CPU_S: Final = 300.0
 SILENT_S: Final = 1800.0
 _KERNEL_LINE: Final = (
     "console=ttyS0 quiet panic=-1 nokaslr mitigations=off tsc=reliable tsc_early_khz=1000000 no_timer_check "
-    "init_on_alloc=0 nowatchdog audit=0 cryptomgr.notests transparent_hugepage=never hostname=guest"
+    "init_on_alloc=0 nowatchdog audit=0 cryptomgr.notests transparent_hugepage=never hostname=guest "
+    "idle=halt norandmaps psi=0 apparmor=0 lsm=capability randomize_kstack_offset=off hardened_usercopy=off "
+    "cgroup_disable=cpu,io,pressure noautogroup"
 )
 _OPTIONS: Final = (
     "-nodefaults", "-no-user-config", "-nic", "none", "-display", "none", "-no-reboot", "-S",

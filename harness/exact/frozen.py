@@ -16,6 +16,7 @@ from typing import Final
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.rights import SERVER
+from kingslayer.harness.exact import agents
 from kingslayer.harness.places.inside import PIECE_BYTES
 from kingslayer.harness.places.messages import Ended, Piece, Recorded, encode
 from kingslayer.harness.subjects.cluster.data_folders import add_file
@@ -60,8 +61,8 @@ def _nodes(runs: Path) -> dict[str, tuple[str, list[int]]]:
             spaces[os.readlink(process / "ns/net")].append(process)
     found = {}
     for first, *others in spaces.values():
-        # The agents start in the order of their nodes, each below an `unshare`.
-        if (first / "comm").read_text().strip() == "unshare":
+        # The agents start in the order of their nodes, each below a process of this name.
+        if (first / "comm").read_text().strip() == agents.NAME:
             found[first] = [int(each.name) for each in others if f"Uid:\t{SERVER}" in (each / "status").read_text()]
     (nodes,) = runs.glob("*/nodes")
     return {

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.clusters import systems
+from kingslayer.clusters import agent, systems
 from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.volume import call
 from kingslayer.harness.exact import box, frozen
@@ -58,7 +58,7 @@ def main() -> None:
         return is_set(box.KEEP_AT)
 
     if not (child := os.fork()):
-        inside.serve(job, GuestBackend(machine), send, wants_evidence)
+        inside.serve(job, GuestBackend(machine, job.config.nodes), send, wants_evidence)
         os._exit(0)
     run = Path(tempfile.gettempdir(), "kingslayer-store", "latest")
     if _watch(child, run):
@@ -66,7 +66,7 @@ def main() -> None:
 
 
 def _import_all() -> None:
-    for package in (systems, import_module("kingslayer.workloads")):
+    for package in (agent, systems, import_module("kingslayer.workloads")):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.", lambda name: None):
             with contextlib.suppress(Exception):  # its client library is not installed
                 import_module(module.name)

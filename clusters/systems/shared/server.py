@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from importlib import import_module
+from itertools import count
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
@@ -26,6 +27,8 @@ LOG: Final = "server.log"
 SETTINGS: Final = ("default", "random")
 """The values of the option `settings`."""
 POLL_S: Final = 0.01
+POLL_S_MAX: Final = 0.1
+"""The pause between two looks at a starting server grows, so that they do not take the CPU that it needs."""
 LOG_TAIL_BYTES: Final = 2000
 
 _WRITE: Final = """
@@ -200,13 +203,13 @@ class ServerSystem(ABC):
     ) -> None:
         try:
             async with asyncio.timeout(timeout_s):
-                while True:
+                for look in count(1):
                     with suppress(OSError):  # also the TimeoutError of one question
                         if await reached(node):
                             return
                     if await node.state() == "dead":
                         raise await self._failed(node, what, "the server process ended")
-                    await asyncio.sleep(POLL_S)
+                    await asyncio.sleep(min(look * POLL_S, POLL_S_MAX))
         except TimeoutError:
             reason = f"timed out after {timeout_s:g} s (the server is {await node.state()})"
             raise await self._failed(node, what, reason) from None
