@@ -15,6 +15,7 @@ import platform
 import re
 import shutil
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -105,12 +106,12 @@ def partial_folder(folder: Path) -> Iterator[Path]:
 
 @contextmanager
 def progress(doing: str) -> Iterator[None]:
-    """Log what is being done, now and again every PROGRESS_S until it ends."""
-    ended = threading.Event()
+    """Log what is being done, now and again every PROGRESS_S until it ends. The repeats have `since_s`."""
+    ended, began = threading.Event(), {"since_s": time.monotonic()}
 
     def repeat() -> None:
         while not ended.wait(PROGRESS_S):
-            _log.info("still %s", doing)
+            _log.info("still %s", doing, extra=began)
 
     _log.info(doing)
     thread = threading.Thread(target=repeat)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from kingslayer.text.printable import one_line
+from kingslayer.text.progress import still
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import columns, say
 
@@ -46,8 +47,10 @@ class Console(logging.Handler):
         say(wrapped(text, sys.stderr), err=True)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Print a log record."""
-        self.phase(record.getMessage())
+        """Print a log record. On a terminal, one that says that a step still goes on takes no line of its own."""
+        since_s = getattr(record, "since_s", None)
+        if since_s is None or not still(record.getMessage(), since_s):
+            self.phase(record.getMessage())
 
     def progress(self, progress: Progress) -> None:
         """Print how many operations ended since the last line, by outcome, and which faults are active.

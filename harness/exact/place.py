@@ -20,6 +20,7 @@ from kingslayer.harness.places import messages
 from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.run.store import RUN
 from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.text import progress
 
 EXACT: Final = "exact.json"
 CHUNK_BYTES: Final = 1 << 20
@@ -40,15 +41,18 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def base() -> Base:
-    """Return the images that all runs of this kingslayer share, after building those that are missing."""
-    for part in (tools.QEMU, tools.KERNEL, tools.PROGRAMS):  # always all: the job records what was asked for
-        tools.files_of(part)
-    return Base(
-        kernel=system_files.kernel(),
-        initramfs=system_files.initramfs(),
-        system=system_files.system(),
-        kingslayer=system_files.own(),
-    )
+    """Return the images that all runs of this kingslayer share. What is missing is fetched, built and booted."""
+    fetched, names = (tools.QEMU, tools.KERNEL, tools.PROGRAMS), {}
+    built = (system_files.kernel, system_files.initramfs, system_files.system, system_files.own)
+    with progress.steps(len(fetched) + len(built) + 1) as advance:
+        for part in fetched:  # always all: the job records what was asked for
+            tools.files_of(part)
+            advance()
+        for name, build in zip(Base.__struct_fields__, built, strict=True):
+            names[name] = build()
+            advance()
+        emulator.booted(found := Base(**names))
+    return found
 
 
 def parts_of(job: Job, shared: Base) -> Parts:
@@ -68,10 +72,11 @@ class Exact(Sandbox):
     def enter(self) -> None:
         emulator.require_memory()
         self._base = base()
-        emulator.booted(self._base)
 
     @asynccontextmanager
     async def started(self, job: Job) -> AsyncIterator[GuestProgram]:
+        if not (job.user_files or job.config.binary):  # else the folder's name would change the history
+            job = msgspec.structs.replace(job, folder="/")
         parts, line = await asyncio.to_thread(parts_of, job, self._base), msgspec.json.encode(job).decode()
         async with running(Inputs(qemu=emulator.identity(), parts=parts, machine=self._machine, job=line)) as program:
             yield program

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import shutil
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from kingslayer.text.printable import visible
@@ -23,6 +24,7 @@ class _Line:
     def __init__(self) -> None:
         self.step = "", 0.0
         self.budget = 0.0, 0.0
+        self.share: float | None = None
         self._is_shown = False
         self._lock = threading.RLock()
 
@@ -31,7 +33,8 @@ class _Line:
             text, since_s = self.step
             if text:
                 self._is_shown = True
-                clock = _bar(*self.budget) if self.budget[0] else f"{time.monotonic() - since_s:4.0f} s"
+                clock = _used(*self.budget) if self.budget[0] else f"{time.monotonic() - since_s:4.0f} s"
+                clock = clock if self.share is None else f"{_bar(self.share)} {clock}"
                 line = f"{clock}  {' '.join(visible(text).split())}"
                 _write(_ERASE + line[: shutil.get_terminal_size().columns - 1])
 
@@ -42,9 +45,13 @@ class _Line:
                 _write(_ERASE)
 
 
-def _bar(budget_s: float, since_s: float) -> str:
+def _used(budget_s: float, since_s: float) -> str:
     used_s = time.monotonic() - since_s
-    return f"[{'#' * round(BAR_CHARS * min(1, used_s / budget_s)):.<{BAR_CHARS}}] {used_s:.0f} of {budget_s:.0f} s"
+    return f"{_bar(used_s / budget_s)} {used_s:.0f} of {budget_s:.0f} s"
+
+
+def _bar(share: float) -> str:
+    return f"[{'#' * round(BAR_CHARS * min(1, share)):.<{BAR_CHARS}}]"
 
 
 _LINE: Final = _Line()
@@ -53,6 +60,30 @@ _LINE: Final = _Line()
 def begin(step: str) -> None:
     """Name the step that begins now; "" if nothing is worth showing."""
     _LINE.step = step, time.monotonic()
+
+
+@contextlib.contextmanager
+def steps(count: int) -> Iterator[Callable[[], None]]:
+    """Give the line a bar for a task of `count` steps. Call the given function after each step."""
+    done = itertools.count(1)
+
+    def advance() -> None:
+        _LINE.share = next(done) / count
+
+    _LINE.share = 0.0
+    try:
+        yield advance
+    finally:
+        _LINE.share = None
+
+
+def still(step: str, since_s: float) -> bool:
+    """Show that a step goes on which began at a value of `time.monotonic`. Return False if stderr is no terminal."""
+    if sys.stderr.isatty():
+        before, _LINE.step = _LINE.step, (step, since_s)
+        _LINE.show()
+        _LINE.step = before
+    return sys.stderr.isatty()
 
 
 def erase() -> None:
