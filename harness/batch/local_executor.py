@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import threading
@@ -27,6 +28,10 @@ from kingslayer.platforms import cpu_count
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
 """A run may take OUTER_S, for downloads, the boot and the check, and this many times its time limit."""
+EXACT_FACTOR: Final = 100
+"""An exact run may take this many times its time limit, which is virtual."""
+EXACT_BYTES: Final = 3 << 30
+"""The memory that this machine must have for each exact run at a time."""
 GRACE_S: Final = 60.0
 """How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
 IDLE_MAX: Final = 4
@@ -34,8 +39,12 @@ IDLE_MAX: Final = 4
 
 
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
-    """Return how many of these runs to do at a time: simulated ones use all processors, real ones must not compete."""
+    """Return how many of these runs to do at a time: those in virtual time use all CPUs, others must not compete."""
     try:
+        configs = list(configs)
+        if configs and all(config.exact for config in configs):
+            memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+            return max(1, min(cpu_count(), memory_bytes // EXACT_BYTES))
         return cpu_count() if all(map(is_simulated, configs)) else 1
     except UsageError:  # the check of the batch says which run is not possible
         return 1
@@ -95,7 +104,8 @@ class LocalExecutor:
         return warm
 
     def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
-        start_s, limit_s = time.monotonic(), OUTER_S + OUTER_FACTOR * config.time_limit_s
+        factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
+        start_s, limit_s = time.monotonic(), OUTER_S + factor * config.time_limit_s
         self._busy.add(runner.process)
         try:
             if self.is_stopped:  # since the check in `run`

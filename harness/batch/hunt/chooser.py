@@ -25,7 +25,7 @@ from kingslayer.harness.batch.place import Place
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.configure import EXACT, configure
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of
 from kingslayer.harness.subjects.cluster.scenario import why_unfit
 from kingslayer.history.causes import Cause
@@ -262,6 +262,8 @@ class Chooser:
         if not workloads.EXPIRING.isdisjoint(made.facets):
             recipe = recipe.but(swarm().expiring)
         values: dict[str, Any] = {key: random.choice(getattr(recipe, key)) for key in self._varied} | self._given
+        if self.base.exact:
+            values |= {key: min(values[key], most) for key, most in EXACT.items() if key in self._varied}
         if "nodes" in self._varied:
             values["nodes"] = max(values["nodes"], self._info.nodes_min, NODES_WITH_PEERS * self._info.needs_peers)
         if "time_limit" in self._varied:
