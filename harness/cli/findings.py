@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -11,6 +12,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import in_range
 from kingslayer.text import progress
+from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -38,7 +40,16 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
 )
 @options.jobs(4)
 @options.SCHEDULER
-def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jobs: int, scheduler: str) -> int:
+@click.option(
+    "--exact",
+    is_flag=True,
+    help="Write no test. Instead, search for the anomaly in the deterministic emulator, and keep a run that has it in "
+    "--store, so that `kingslayer replay` can repeat it exactly.",
+)
+@options.STORE
+def shrink(
+    folder: Path, to: Path, kind: str, seconds: float, minutes: float, exact: bool, store: Path, **where: Any
+) -> int:
     """Turn a run that found an anomaly into a small regression test.
 
     FOLDER is the folder in which that run is stored, such as store/latest.
@@ -57,14 +68,32 @@ def shrink(folder: Path, to: Path, kind: str, seconds: float, minutes: float, jo
     from kingslayer.harness.batch.shrink import run
 
     minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
+    if options.is_typed("to" if exact else "store"):
+        raise click.UsageError("--to is the folder for the test, and --store that for the run which --exact leaves")
+    if exact:
+        return _shrink_exact(folder, store, kind, 60 * minutes, **where)
     with progress.shown(60 * minutes):
-        found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, jobs=jobs, scheduler=scheduler)
+        found = run.shrink(folder, to, tell, kind=kind, minutes=minutes, **where)
     output.lines(found.rates)
     if found.test is None:
         say("The anomaly did not appear again, so there is no test. The stored run still proves it.")
         return 3
     say(f"test: {found.test}")
     return 130 if found.is_stopped else 0
+
+
+def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: int, scheduler: str) -> int:
+    from kingslayer.harness.batch.place import Place
+    from kingslayer.harness.exact import search
+
+    place = Place(jobs if options.is_typed("jobs") else 0, scheduler)
+    with progress.shown(seconds):
+        found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, place=place)
+    if found is None:
+        say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")
+        return 3
+    say(f"exact run: {command_line(['kingslayer', 'replay', str(found)])}")
+    return 0
 
 
 @click.command("triage")

@@ -72,12 +72,13 @@ class RunFolder:
                     path.mkdir(parents=True)
                     break
             folder = cls(path)
-            folder._point_latest(store)
+            folder.point_latest(store)
         except OSError as error:
             raise _cannot_write(store, error) from error
         return folder
 
-    def _point_latest(self, store: Path) -> None:
+    def point_latest(self, store: Path) -> None:
+        """Let store/latest link to this folder, which lies in that store."""
         link = store / f".latest-{self.path.parent.name}-{self.path.name}"  # unique, even if an earlier run was killed
         point_link(store / "latest", self.path.relative_to(store), link)
 

@@ -138,8 +138,7 @@ class PoolTrials:
             tally = self._read(case, outcome)
             if tally.runs.hits or not self._pool.is_stopped:
                 self.done = self.done.plus(tally)
-                result, others = _result(tally, outcome.summary), _others(tally, outcome.summary)
-                self._tell(f"{self.done.total:>4}  {result:<9} {case}{others}")
+                self._tell(f"{self.done.total:>4}  {line_of(case, tally, outcome.summary)}")
                 yield case, tally
             if self.done.failures == self.done.total == GIVE_UP_AFTER:
                 why = outcome.summary.error or "; ".join(outcome.summary.reasons)
@@ -173,6 +172,11 @@ class PoolTrials:
 
 
 _HINT: Final = "replay the stored run, or try fewer --jobs"
+
+
+def line_of(case: Case, tally: Tally, summary: Summary) -> str:
+    """Return the line that tells what one run of a case has shown."""
+    return f"{_result(tally, summary):<9} {case}{_others(tally, summary)}"
 
 
 def _result(tally: Tally, summary: Summary) -> str:

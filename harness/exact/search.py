@@ -1,0 +1,109 @@
+"""Looks in the guest for the anomaly of an ordinary run, and leaves an exact run that has it."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import shutil
+import time
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count, takewhile
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.driver import drive
+from kingslayer.harness.batch.local_executor import usual_jobs
+from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.changes import fewer_nodes
+from kingslayer.harness.batch.shrink.run import read_failure
+from kingslayer.harness.batch.shrink.trials import check_possible, line_of, tally_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.subjects.cluster.configure import EXACT
+from kingslayer.options.config import CLUSTER, RunConfig
+from kingslayer.text import progress
+
+EPISODES: Final = "episodes"
+"""The folder of the store with the files of faults that exact runs name."""
+
+
+def find(
+    path: Path, store: Path, tell: Callable[[str], None], *, kind: str, seconds: float, place: Place
+) -> Path | None:
+    """Return the folder of an exact run with the anomaly of a stored run; None if no run has shown it in time.
+
+    Args:
+        path: the folder of the stored run.
+        store: keeps the exact run. The runs that were judged and lack the anomaly are removed.
+        tell: receives a line for each run.
+        kind: of the anomaly; "" for the run's earliest one.
+        seconds: no run begins after this time; with 0, the search has no end.
+        place: does the runs. With 0 jobs, it does as many at a time as suit this machine.
+
+    Raises:
+        UsageError: it is not an invalid run of a cluster, or the guest cannot repeat it.
+        HarnessError: it cannot be read, the first runs are all errors, or a signal came.
+    """
+    until_s, path = time.monotonic() + (seconds or math.inf), path.resolve()
+    failure = read_failure(path, kind, tell)
+    cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), place)
+    tell(f"searching in the guest: {failure.goal.identity}, after {failure.case}")
+    progress.begin(f"searching in the guest: {failure.goal.identity}")
+    found: list[Path] = []
+    turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
+    with place._replace(jobs=place.jobs or usual_jobs([cases[0][0]])).pool(store, tell) as pool:
+        for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
+            config, summary = outcome.config, outcome.summary
+            case = next(case for each, case in cases if replace(each, seed=config.seed) == config)
+            tally = tally_of(case, failure.goal, outcome)
+            tell(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
+            if summary.store and tally.runs.hits:
+                found.append(Path(summary.store))
+            elif summary.store and summary.verdict in ("valid", "unknown"):
+                shutil.rmtree(summary.store, ignore_errors=True)
+        is_stopped = pool.is_stopped
+    kept = found[0].resolve() if found else path
+    if kept.is_relative_to(store.resolve()):
+        RunFolder(kept).point_latest(store.resolve())
+    if is_stopped and not found:
+        raise Interrupted("the search was stopped before it had found the anomaly")
+    return found[0] if found else None
+
+
+def for_guest(case: Case) -> list[Case]:
+    """Return the exact forms of a case: first one that suits the guest's speed, then one with all its nodes."""
+    rate = min(case.config.rate or math.inf, EXACT["rate"])
+    whole = small = case.changed(exact=True, backend="", hosts="", rate=rate)
+    while small.config.nodes > EXACT["nodes"]:
+        small = next(fewer_nodes(small)).case
+    return [small] if small is whole else [small, whole]
+
+
+def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
+    """Yield runs without end, each with a new seed. Each round begins with the first one, and takes one more."""
+    seeds = count(configs[0].seed)
+    for size in count(1):
+        yield from (replace(config, seed=next(seeds)) for config in configs[:size])
+
+
+def _possible(guesses: Sequence[Case], episodes: RunFolder, place: Place) -> list[tuple[RunConfig, Case]]:
+    """Return the run of each guess that the guest can do, with its case. Those with many nodes come last."""
+    if guesses[0].config.subject != CLUSTER:
+        raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
+    cases = {each.key(): each for guess in guesses for each in for_guest(guess)}.values()
+    found, refusals = [], []
+    for case in sorted(cases, key=lambda each: each.config.nodes):
+        name = f"{hashlib.sha256(case.schedule().encode()).hexdigest()[:12]}.toml"
+        config = replace(case.config, schedule=str(episodes.write(name, case.schedule())))
+        try:
+            check_possible(config, place)
+            found.append((config, case))
+        except UsageError as error:
+            refusals.append(error)
+    if not found:
+        raise refusals[0]
+    return found
