@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import threading
@@ -20,6 +19,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import POLL_S
 from kingslayer.harness.batch.reruns import Rerun
 from kingslayer.harness.batch.warm import Machines, Warm, machines_for
+from kingslayer.harness.exact.choice import guests_max
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.options.config import RunConfig
@@ -30,8 +30,6 @@ OUTER_FACTOR: Final = 10
 """A run may take OUTER_S, for downloads, the boot and the check, and this many times its time limit."""
 EXACT_FACTOR: Final = 100
 """An exact run may take this many times its time limit, which is virtual."""
-EXACT_BYTES: Final = 3 << 30
-"""The memory that this machine must have for each exact run at a time."""
 GRACE_S: Final = 60.0
 """How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
 IDLE_MAX: Final = 4
@@ -43,8 +41,7 @@ def usual_jobs(configs: Iterable[RunConfig]) -> int:
     try:
         configs = list(configs)
         if configs and all(config.exact for config in configs):
-            memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-            return max(1, min(cpu_count(), memory_bytes // EXACT_BYTES))
+            return min(cpu_count(), guests_max())
         return cpu_count() if all(map(is_simulated, configs)) else 1
     except UsageError:  # the check of the batch says which run is not possible
         return 1

@@ -69,7 +69,7 @@ def shrink(
 
     minutes, tell = options.either(seconds, "minutes", minutes, 1 / 60), partial(say, err=True)
     if options.is_typed("to" if exact else "store"):
-        raise click.UsageError("--to is the folder for the test, and --store that for the run which --exact leaves")
+        raise click.UsageError("--store works only with --exact, and --to only without it")
     if exact:
         return _shrink_exact(folder, store, kind, 60 * minutes, **where)
     with progress.shown(60 * minutes):

@@ -33,3 +33,14 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
     from kingslayer.harness.exact.place import Exact
 
     return Exact(Machine.of_seed(config.seed))
+
+
+def guests_max() -> int:
+    """Return how many guests fit into this host's free memory. It is at least 1: that run then reports the lack."""
+    from kingslayer.harness.exact import tools
+
+    if tools.lack():
+        return 1
+    from kingslayer.harness.exact import emulator
+
+    return max(1, emulator.free_mb() // emulator.FREE_MB_MIN)

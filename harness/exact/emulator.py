@@ -31,6 +31,7 @@ from kingslayer.harness.exact.images import SLOT_BYTES, Name
 MEMORY_MB: Final = 3072
 FREE_MB_MIN: Final = 1500
 """A guest uses only the memory that it touches."""
+MEMINFO: Final = Path("/proc/meminfo")
 POLL_S: Final = 0.05
 CONSOLE_BYTES: Final = 1 << 20
 ANSWER_S: Final = 300.0
@@ -78,11 +79,15 @@ def identity() -> str:
     return f"{version} ({hashlib.sha256(' '.join(sums).encode()).hexdigest()[:12]})"
 
 
-def require_memory(meminfo: Path = Path("/proc/meminfo")) -> None:
+def free_mb(meminfo: Path = MEMINFO) -> int:
+    """Return the memory that this host has available."""
+    return int(meminfo.read_text().partition("MemAvailable:")[2].split()[0]) >> 10
+
+
+def require_memory(meminfo: Path = MEMINFO) -> None:
     """Raise ClusterError if this host has too little free memory for a guest."""
-    free_mb = int(meminfo.read_text().partition("MemAvailable:")[2].split()[0]) >> 10
-    if free_mb < FREE_MB_MIN:
-        what = f"a run with --exact needs {FREE_MB_MIN:,} MB of free memory, and this machine has {free_mb:,} MB"
+    if (free := free_mb(meminfo)) < FREE_MB_MIN:
+        what = f"a run with --exact needs {FREE_MB_MIN:,} MB of free memory, and this machine has {free:,} MB"
         raise ClusterError(what, "close other programs, or do fewer runs in parallel")
 
 

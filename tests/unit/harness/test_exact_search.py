@@ -18,7 +18,7 @@ from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.cli import findings
 from kingslayer.harness.cli.output import Console
-from kingslayer.harness.exact import search
+from kingslayer.harness.exact import emulator, search
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.text import progress
 
@@ -59,11 +59,11 @@ def test_an_exact_hunt_draws_no_run_that_is_too_large(tmp_path):
     assert (sizes(), sizes(nodes=5, rate=300.0)) == ((3, 100), (5, 300))
 
 
-@pytest.mark.parametrize(("memory_gb", "jobs"), [(64, 8), (7, 2), (2, 1)])
-def test_exact_runs_use_the_cpus_that_memory_allows(monkeypatch, memory_gb, jobs):
+@pytest.mark.parametrize(("free_mb", "jobs"), [(64_000, 8), (3500, 2), (700, 1)])
+def test_exact_runs_use_the_cpus_that_memory_allows(monkeypatch, free_mb, jobs):
     """One run is always possible."""
     monkeypatch.setattr(local_executor, "cpu_count", lambda: 8)
-    monkeypatch.setattr("os.sysconf", {"SC_PHYS_PAGES": memory_gb << 18, "SC_PAGE_SIZE": 4096}.get)
+    monkeypatch.setattr(emulator, "free_mb", lambda: free_mb)
     assert local_executor.usual_jobs([RunConfig(system="etcd", exact=True)]) == jobs
 
 
