@@ -201,6 +201,8 @@ class ServerSystem(ABC):
     async def _wait_for(
         self, node: Node, reached: Callable[[Node], Awaitable[bool]], what: str, timeout_s: float
     ) -> None:
+        # A simulated look costs nothing, and other pauses would change the run that a seed gives.
+        longest_s = POLL_S if "simulated" in self.backends else POLL_S_MAX
         try:
             async with asyncio.timeout(timeout_s):
                 for look in count(1):
@@ -209,7 +211,7 @@ class ServerSystem(ABC):
                             return
                     if await node.state() == "dead":
                         raise await self._failed(node, what, "the server process ended")
-                    await asyncio.sleep(min(look * POLL_S, POLL_S_MAX))
+                    await asyncio.sleep(min(look * POLL_S, longest_s))
         except TimeoutError:
             reason = f"timed out after {timeout_s:g} s (the server is {await node.state()})"
             raise await self._failed(node, what, reason) from None
