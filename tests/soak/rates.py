@@ -11,6 +11,8 @@ import pytest
 
 from tests.chance import PROPERTY
 
+NOTE = "note"
+"""The property of a test that is printed below the rates. Output would be lost in pytest's other processes."""
 ROUND = re.compile(r"\[round\d+\]$|-round\d+(?=\]$)")
 
 
@@ -45,6 +47,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section("rates")
         for test, counts in [*sorted(outcomes.items()), ("all", sum(outcomes.values(), Counter()))]:
             terminalreporter.line(rate(test, counts))
+    for outcome in ("passed", "failed", "skipped"):
+        for report in terminalreporter.stats.get(outcome, ()):
+            if note := dict(getattr(report, "user_properties", ())).get(NOTE):
+                terminalreporter.line(f"{report.nodeid}: {outcome} {note}")
 
 
 def rate(test: str, counts: Counter[str]) -> str:

@@ -2,24 +2,42 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import re
 import signal
 import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
 import pytest
 
+from kingslayer.harness.batch import children
+from kingslayer.nemesis.families import FAMILIES
+from tests.real.dask_fleet import local_scheduler
 from tests.real.judged import COMMAND
 from tests.real.waiting import until_now
+from tests.soak.rates import NOTE
 from tests.source import ROOT
 
 pytestmark = pytest.mark.timeout(3600)
 EXPORT = "KINGSLAYER_EXACT_EXPORT"
 SHORT = ("--exact", "--time-limit", "2", "--concurrency", "5", "--rate", "30", "--nemesis", "kill", "--interval", "0.7")
 DESCRIBED = str(ROOT / "examples/described/kingslayer.toml")
+TINY = {"nodes": "1", "nemesis": "none", "time-limit": "1", "rate": "30", "concurrency": "3", "seed": "7"}
+STORED = Path(__file__).with_name("exact_run.json")
+FAULTS = {
+    "access,packets,partition,pause,kill,clock,process": "etcd --interval 0.8 --time-limit 7",
+    "disk,power,membership,admin,damage": "etcd --interval 1.5 --time-limit 9",
+    "cut,delay-answer,lose-answer,lose-request,reset,silence,freeze": (
+        "etcd --nodes 1 --client-processes 2 --interval 0.8 --time-limit 7"
+    ),
+    "crash-point,function-point,lag": "etcd --option settings=small --interval 2 --time-limit 8",
+    "rolling-restart,upgrade": "etcd:3.5.16 --upgrade-to 3.5.30 --interval 3 --time-limit 8",
+}
+"""All families of faults, in a few runs."""
 
 
 def command(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -34,6 +52,11 @@ def run(folder: Path, system: str, seed: int) -> Path:
     return folder / json.loads(command(folder, "run", system, *SHORT, "--seed", str(seed), "--json").stdout)["store"]
 
 
+def tiny(prefix: str = "--") -> list[str]:
+    """Return the options of the smallest exact run."""
+    return [f"{prefix}exact", *(f"{prefix}{name}={value}" for name, value in TINY.items())]
+
+
 def history(run: Path) -> bytes:
     """Return the history of a run."""
     return (run / "history.jsonl").read_bytes()
@@ -46,6 +69,27 @@ def test_a_seed_has_one_history(tmp_path, system):
     assert history(run(tmp_path, system, 1)) == history(first)
     assert "identical" in command(tmp_path, "replay", str(first)).stdout
     assert history(tmp_path / "store/latest") == history(first) != history(run(tmp_path, system, 2))
+
+
+@pytest.mark.parametrize("families", FAULTS)
+def test_every_family_of_faults_works(tmp_path, families):
+    """Each one is injected and verified."""
+    assert set(",".join(FAULTS).split(",")) == set(FAMILIES)
+    words = f"run {FAULTS[families]} --exact --nemesis {families} --rate 20 --concurrency 4 --seed 1 --json".split()
+    faults = json.loads(command(tmp_path, *words).stdout)["faults"]
+    assert {fault["kind"] for fault in faults if fault["verified"]} == set(families.split(","))
+
+
+def test_pytest_and_a_campaign_on_dask_give_the_history_of_a_run(tmp_path):
+    """They have the same options, and so the same guest."""
+    command(tmp_path, "run", "etcd", *tiny())
+    with local_scheduler(tmp_path) as address:
+        command(tmp_path, "campaign", "etcd", "--workload=register", *tiny(), "--scheduler", address)
+    (tmp_path / "test_it.py").write_text("def test_it(run_workload):\n    run_workload('register')\n")
+    options = [word.replace("-nodes=", "=") for word in tiny("--cluster-")]
+    subprocess.run([sys.executable, "-m", "pytest", "--cluster-system=etcd", *options], cwd=tmp_path, check=True)
+    runs = {path.parent.resolve() for path in tmp_path.rglob("exact.json")}
+    assert (len(runs), len(set(map(history, runs)))) == (3, 1)
 
 
 def test_a_frozen_replay_hands_out_the_nodes(tmp_path):
@@ -64,12 +108,36 @@ def test_an_export_replays_with_an_empty_cache(tmp_path):
     assert "identical" in command(tmp_path, "replay", file, XDG_CACHE_HOME=str(tmp_path / "empty")).stdout
 
 
-@pytest.mark.skipif(EXPORT not in os.environ, reason=f"{EXPORT} names no export of another machine")
-def test_an_export_of_another_machine_replays(tmp_path, capsys):
-    """The model of this CPU is printed, for the manual's list of what was compared."""
+@pytest.fixture
+def cpu(record_property):
+    """Print the model of this CPU with the rates, for the manual's list of what was compared."""
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())[1]
-    with capsys.disabled():
-        print(f"\nreplaying on {model}")
+    record_property(NOTE, f"on {model}")
+    return model
+
+
+def test_the_stored_run_has_its_hash(tmp_path, cpu):
+    """The commit of exact_run.json repeats it, and today's code replays it. Other inputs excuse another history."""
+    stored = json.loads(STORED.read_text())
+    archive = subprocess.run(["git", "archive", stored["commit"]], cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this clone lacks the commit {stored['commit']}")
+    subprocess.run(["tar", "-x"], cwd=tmp_path, input=archive.stdout, check=True)
+    argv, env = [*children.COMMAND, *stored["command"].split()], os.environ | {"PYTHONPATH": str(tmp_path / "src")}
+    subprocess.run(argv, cwd=tmp_path, env=env, check=True)
+    made = json.loads((tmp_path / "store/latest/exact.json").read_text())
+    inputs = {"qemu": made["qemu"], **made["parts"], "job": hashlib.sha256(made["job"].encode()).hexdigest()}
+    digest = hashlib.sha256(history(tmp_path / "store/latest")).hexdigest()
+    found = json.dumps(stored | {"cpu": cpu, "inputs": inputs, "history": digest}, indent=2)
+    if digest != stored["history"] and (others := [name for name in inputs if inputs[name] != stored["inputs"][name]]):
+        pytest.skip(f"these inputs differ here: {', '.join(others)}. To test with them, put into {STORED}:\n{found}")
+    assert digest == stored["history"], found
+    assert digest[:16] in command(tmp_path, "replay", "store/latest").stdout
+
+
+@pytest.mark.skipif(EXPORT not in os.environ, reason=f"{EXPORT} names no export of another machine")
+def test_an_export_of_another_machine_replays(tmp_path, cpu):
+    """An export has all inputs but QEMU, so this works with any Python."""
     assert "identical" in command(tmp_path, "replay", os.path.abspath(os.environ[EXPORT])).stdout
 
 
