@@ -186,7 +186,7 @@ def interference(history: History) -> list[str]:
     """
     events = [op for op in history.non_client_events if op.f == ENDED]
     ends = [(op.node, history.value(op, End)) for op in events if op.type == "ok"]
-    gone = [f"the machine of a node was lost during the run: {op.error}" for op in events if op.type == "info"]
+    gone = [f"the machine of a node failed during the run: {op.error}" for op in events if op.type == "info"]
     return gone + [
         f"the server of {node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and not by kingslayer: find out "
         "what did it (the kernel does, when the machine has no memory left), and repeat the run"

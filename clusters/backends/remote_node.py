@@ -34,6 +34,7 @@ class RemoteNode:
         self.starts = 0
         self.agent = agent
         self.environment: Mapping[str, str] = {}  # of every server, unless its system says otherwise
+        self.vet_end: Callable[[ServerEnd], None] = lambda end: None  # raises ClusterError if the machine is to blame
         self._parts: dict[str, RemotePart] = {}
 
     def __getattr__(self, name: str) -> Any:
@@ -94,7 +95,10 @@ class RemoteNode:
         return state
 
     async def ends(self) -> Sequence[ServerEnd]:
-        return [ServerEnd(**end) for end in await self.agent.call("ends")]
+        ends = [ServerEnd(**end) for end in await self.agent.call("ends")]
+        for end in ends:
+            self.vet_end(end)
+        return ends
 
     async def lost(self) -> None:
         await self.agent.lost()

@@ -38,9 +38,10 @@ def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
     for name, (folder, servers) in nodes.items():
         (out := run / FOLDER / name).mkdir(parents=True)
         with tarfile.open(out / "files.tar", "w") as archive:
-            for member, size, used_bytes in data_files(folder):
-                with open(f"{folder}/{member}", "rb") as file:
-                    add_file(archive, member, file.read(used_bytes), size)
+            for top in (folder, f"{folder}.logs"):  # a node with a disk of its own has its logs beside it
+                for member, size, used_bytes in data_files(top):
+                    with open(f"{top}/{member}", "rb") as file:
+                        add_file(archive, member, file.read(used_bytes), size)
         (out / "threads.txt").write_text("".join(map(_threads, servers)) or "the server does not run\n")
     for name, (_, servers) in nodes.items():
         for pid in servers:
@@ -74,6 +75,7 @@ def _threads(pid: int) -> str:
     """Return a process's command line, and the name and the system call of each of its threads."""
     process = Path("/proc", str(pid))
     lines = [(process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")]
+    lines.append("  thread name: number of its system call, arguments, stack pointer, program counter")
     for task in sorted((process / "task").iterdir(), key=lambda path: int(path.name)):
         name, call = ((task / each).read_text(errors="replace").strip() for each in ("comm", "syscall"))
         lines.append(f"  {task.name} {name}: {call}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import os
-from contextlib import AbstractAsyncContextManager, chdir
+from contextlib import AbstractAsyncContextManager, chdir, suppress
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
@@ -13,8 +13,9 @@ from typing import Any, Final, NamedTuple, NoReturn
 import msgspec
 
 from kingslayer.api.errors import HarnessError, HistoryError, InternalError, UsageError
+from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.exact import box, emulator, frozen, images, place
+from kingslayer.harness.exact import box, emulator, frozen, images, place, run_files
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places.caller import SandboxedRun
 from kingslayer.harness.places.sandbox import Job
@@ -57,6 +58,8 @@ def read(path: Path) -> Stored:
         HistoryError: its files are damaged.
     """
     folder = RunFolder(path.resolve())
+    if not path.exists():
+        raise UsageError(f"{path} does not exist", "give the folder of an exact run, or its export")
     if not path.is_dir() or (record := folder.record()) is None:
         raise UsageError(f"{path} is not the folder of a run", "give a folder such as store/latest")
     if not record.config.exact:
@@ -97,6 +100,17 @@ def _missing(stored: Stored) -> list[str]:
     return [what for part, what in PARTS.items() if not images.cached(getattr(stored.inputs.parts, part))]
 
 
+def changed(stored: Stored) -> list[str]:
+    """Return which of the user's own inputs this host has, but not as they were in the run."""
+    job, found = stored.job, []
+    with suppress(OSError, HarnessError), chdir(job.folder):  # a host without them has nothing to compare
+        if job.config.binary and sha256(Path(job.config.binary)) != stored.record.versions.get("binary"):
+            found.append(job.config.binary)
+        if job.user_files and all(map(os.path.exists, job.user_files)):
+            found += [f"your files in {job.folder}"] if run_files.files(job) != stored.inputs.parts.files else []
+    return found
+
+
 def replay(stored: Stored, store: Path, observer: Observer, until_s: float | None = None) -> tuple[Result, str]:
     """Do a run again, and return its result with a sentence about the comparison.
 
@@ -115,6 +129,8 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
         raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.1f} s", "give an earlier time")
     require_images(stored)
     observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
+    if others := changed(stored):
+        observer.warn(f"the replay uses the old state of {' and '.join(others)}, so it does not test your changes")
     if (qemu := emulator.identity()) != stored.inputs.qemu:
         observer.warn(
             "the replay may differ, because the QEMU version differs: the run used "

@@ -80,8 +80,8 @@ class _Sender(logging.Handler):
         self.tell(Said(text))
 
     def progress(self, progress: Progress) -> None:
+        self.files()  # first, so that a user who has seen a second can have its history
         self.tell(Progressed(progress))
-        self.files()
 
     def warn(self, text: str) -> None:
         self.tell(Said(text, is_warning=True))

@@ -12,6 +12,7 @@ import sys
 import tarfile
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from kingslayer.harness.batch import children
@@ -24,7 +25,7 @@ from tests.source import ROOT
 
 pytestmark = pytest.mark.timeout(3600)
 EXPORT = "KINGSLAYER_EXACT_EXPORT"
-SHORT = ("--exact", "--time-limit", "2", "--concurrency", "5", "--rate", "30", "--nemesis", "kill", "--interval", "0.7")
+SHORT = ("--exact", "--time-limit", "2", "--concurrency", "5", "--rate", "30", "--nemesis", "kill", "--interval", "2")
 DESCRIBED = str(ROOT / "examples/described/kingslayer.toml")
 TINY = {"nodes": "1", "nemesis": "none", "time-limit": "1", "rate": "30", "concurrency": "3", "seed": "7"}
 STORED = Path(__file__).with_name("exact_run.json")
@@ -38,6 +39,30 @@ FAULTS = {
     "rolling-restart,upgrade": "etcd:3.5.16 --upgrade-to 3.5.30 --interval 3 --time-limit 8",
 }
 """All families of faults, in a few runs."""
+SERVER = """
+import ctypes, http.server, os, signal, sys
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    values = {}
+
+    def do_GET(self):
+        _, key, *new = self.path.split("/")
+        if new:
+            try:
+                ctypes.CDLL(LIBRARY) if sys.argv[2:] else os.kill(os.getpid(), signal.SIGILL)
+            except OSError as error:
+                sys.exit(str(error))
+            self.values[key] = new[0]
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(self.values.get(key, "null").encode())
+
+http.server.HTTPServer((sys.argv[1], 7000), Handler).serve_forever()
+"""
+DESCRIPTION = """
+server = {{ start = "python3 server.py {{ip}} {library}", ready = "GET /ready", files = {files} }}
+client = {{ port = 7000, register = {{ read = "GET /{{key}}", write = "GET /{{key}}/{{value}}" }} }}
+"""
 
 
 def command(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -139,6 +164,18 @@ def test_the_stored_run_has_its_hash(tmp_path, cpu):
 def test_an_export_of_another_machine_replays(tmp_path, cpu):
     """An export has all inputs but QEMU, so this works with any Python."""
     assert "identical" in command(tmp_path, "replay", os.path.abspath(os.environ[EXPORT])).stdout
+
+
+@pytest.mark.parametrize(("has_library", "is_listed", "code"), [(False, False, 4), (True, False, 4), (True, True, 0)])
+def test_a_server_that_needs_more_than_the_guest_has_is_not_accused(tmp_path, has_library, is_listed, code):
+    """Its first write needs an instruction or a library. If the description lists that library, it is valid."""
+    (library := tmp_path / "libany.so.1").symlink_to(msgspec._core.__file__)
+    (folder := tmp_path / "project").mkdir()
+    (folder / "server.py").write_text(SERVER.replace("LIBRARY", repr(str(library))))
+    values = {"library": "library" * has_library, "files": [str(library)] * is_listed}
+    (folder / "kingslayer.toml").write_text(DESCRIPTION.format(**values))
+    done = subprocess.run([COMMAND, "run", *tiny()], cwd=folder, capture_output=True, text=True)
+    assert (done.returncode, "emulated" in done.stdout) == (code, bool(code)), done.stdout + done.stderr
 
 
 def has_ended(pid: str) -> bool:

@@ -104,6 +104,8 @@ class ProgramServers:
                 where = description.where("server", "files")
                 raise UsageError(f"{where}: {name} does not exist", f"paths are relative to {description.folder}")
             self.paths.append(path.resolve())
+            if path.is_symlink() and path.is_file():  # a library is asked for by the name of its link
+                self.paths.append(path.parent.resolve() / path.name)
         for key, (program, *arguments) in self._commands.items():
             self._install(templates.fill(program, chosen), description.where("server", key))
             for word in arguments:

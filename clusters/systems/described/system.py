@@ -207,7 +207,7 @@ class DescribedSystem:
         try:
             await node.start(argv, env={**env, **given}, log=LOG, root=root)
         except ClusterError as error:
-            hint = error.hint or "check that the nodes have this program, and that any user may run it"
+            hint = error.hint or "check that the nodes have this program for their CPU, and that any user may run it"
             raise ClusterError(f"{self.description.file}: the server cannot start: {error.message}", hint) from None
 
     async def start_anew(self, node: Node, contact: Node) -> None:

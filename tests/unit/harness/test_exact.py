@@ -13,7 +13,9 @@ import msgspec
 import pytest
 
 from kingslayer.api.errors import ClusterError, HistoryError, InternalError, UsageError
-from kingslayer.harness.exact import box, emulator, export, images, replay, system_files
+from kingslayer.api.nodes import ServerEnd
+from kingslayer.clusters.packages.binaries import sha256
+from kingslayer.harness.exact import backend, box, emulator, export, images, replay, system_files
 from kingslayer.harness.exact.emulator import Parts
 from kingslayer.harness.exact.machine import Machine
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
@@ -205,6 +207,36 @@ def test_what_cannot_be_replayed_is_refused_before_a_guest_starts(tmp_path):
     (path / EXACT).write_text((path / EXACT).read_text().replace(stored.inputs.parts.files, "../../secret-1"))
     with pytest.raises(HistoryError):
         replay.read(path)
+
+
+def test_a_rebuilt_binary_is_noticed(tmp_path):
+    """The same one is not, and neither is one that this host lacks."""
+    (binary := tmp_path / "server").write_text("old")
+    stored = replay.read(stored_run(tmp_path))
+    config = RunConfig(system="etcd", exact=True, binary=str(binary))
+    record = msgspec.structs.replace(stored.record, versions={"binary": sha256(binary)})
+    stored = stored._replace(record=record, job=msgspec.structs.replace(stored.job, config=config))
+    assert replay.changed(stored) == []
+    binary.write_text("new")
+    assert replay.changed(stored) == [str(binary)]
+    binary.unlink()
+    assert replay.changed(stored) == []
+
+
+@pytest.mark.parametrize(
+    ("code", "output"),
+    [
+        (-4, ""),
+        (132, ""),
+        (2, "SIGILL: illegal instruction"),
+        (1, "libz.so.1: cannot open shared object file"),
+    ],
+)
+def test_what_the_guest_lacks_accuses_no_server(code, output):
+    """Any other end is left to the checker."""
+    backend.vet_end(ServerEnd(0, -11, output="panic: it broke"))
+    with pytest.raises(ClusterError):
+        backend.vet_end(ServerEnd(0, code, output=output))
 
 
 def test_an_export_fills_an_empty_cache(tmp_path):
