@@ -43,16 +43,18 @@ SERVER = """
 import ctypes, http.server, os, signal, sys
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    values = {}
+    values, writes = {}, []
 
     def do_GET(self):
         _, key, *new = self.path.split("/")
         if new:
+            self.writes += new
+            self.values[key] = new[0]
+        if len(self.writes) == 8:
             try:
                 ctypes.CDLL(LIBRARY) if sys.argv[2:] else os.kill(os.getpid(), signal.SIGILL)
             except OSError as error:
                 sys.exit(str(error))
-            self.values[key] = new[0]
         self.send_response(200)
         self.end_headers()
         self.wfile.write(self.values.get(key, "null").encode())
@@ -168,7 +170,7 @@ def test_an_export_of_another_machine_replays(tmp_path, cpu):
 
 @pytest.mark.parametrize(("has_library", "is_listed", "code"), [(False, False, 4), (True, False, 4), (True, True, 0)])
 def test_a_server_that_needs_more_than_the_guest_has_is_not_accused(tmp_path, has_library, is_listed, code):
-    """Its first write needs an instruction or a library. If the description lists that library, it is valid."""
+    """Its eighth write needs an instruction or a library. If the description lists that library, it is valid."""
     (library := tmp_path / "libany.so.1").symlink_to(msgspec._core.__file__)
     (folder := tmp_path / "project").mkdir()
     (folder / "server.py").write_text(SERVER.replace("LIBRARY", repr(str(library))))

@@ -186,11 +186,13 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
 async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
     """Tell of each server that has ended by itself, with the last line of its first log."""
     for node in cluster.nodes.values():
-        with suppress(HarnessError):
+        try:
             if ends := await node.ends():
                 tails = [await node.read(log, tail_bytes=LAST_LINE_BYTES) for log in cluster.system.logs[:1]]
                 last = b"".join(tails).decode(errors="replace").strip().rpartition("\n")[2]
                 warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {last}" if last else ""))
+        except HarnessError as error:  # such as a machine that cannot run this server
+            warn(f"the machine of {node.name} failed: {error.message}")
 
 
 async def fetch_logs(
