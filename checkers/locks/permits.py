@@ -9,7 +9,7 @@ from itertools import zip_longest
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import Hold, holds_of
 from kingslayer.checkers.locks.shared import crowds
-from kingslayer.checkers.locks.workers import Lives
+from kingslayer.checkers.locks.workers import Lives, served_ns
 from kingslayer.checkers.tasks.delivery import Succession, asked_for, doubts_of, is_given_back, is_refusal, told
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
@@ -52,7 +52,7 @@ class AllPermits:
         never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
         doubts = self._doubts(history, holds)
         since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
-        stalls = [*self._stalls(history, holds, since_ns)]
+        stalls = [*self._stalls(history, holds, max(since_ns, served_ns(history)))]
         refusals = [each for _, refused in stalls for each in refused]
         if not asked_for(wait_s, refusals):
             is_in_use = any(hold.grant.end_ns > since_ns for hold in holds)  # or else Succession gives the verdict

@@ -1,4 +1,4 @@
-"""What a history says of a library's workers: their names, and which of them are gone."""
+"""What a history says of a library's workers: their names, which of them are gone, and when their server served."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import GONE
 
 CANCEL: Final = "cancel"
@@ -18,6 +18,14 @@ AGAIN: Final = "again"
 """The value of a release that the same object tries again, after one of unknown outcome."""
 REFUSED: Final = "refused"
 """How the error of a call begins to which the library has said no."""
+SERVES: Final = "serves"
+"""`f` of the run's events that say whether all nodes of the server's cluster serve, whenever that has changed."""
+
+
+def served_ns(history: History) -> int:
+    """Return since when the server's cluster was seen to serve, until the end of the run; 0 if it had no outage."""
+    last = next((op for op in reversed(history.non_client_events) if op.f == SERVES), None)
+    return 0 if last is None else last.time if last.value else NEVER_COMPLETES
 
 
 def name_of(operation: Operation) -> str:

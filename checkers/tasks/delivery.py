@@ -11,7 +11,7 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
-from kingslayer.checkers.locks.workers import CANCEL, REFUSED, Lives, name_of, was_cancelled
+from kingslayer.checkers.locks.workers import CANCEL, REFUSED, Lives, name_of, served_ns, was_cancelled
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.verdict import Verdict
@@ -32,8 +32,9 @@ class Delivery:
     it reached no server. If claims expire and its worker is gone, the task must come back, unless it has used up its
     deliveries. A queue allows two, or as many as it was seen to give to a task whose workers died. More tasks must be
     missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The wait
-    begins with the first empty answer after all other work, the last heal, and the end of those workers. Each answer
-    adds at most a tenth of `wait_s` to it, so a machine that stalls does not use it up.
+    begins with the first empty answer after all other work, the last heal, the last outage of the server's cluster, and
+    the end of those workers. Each answer adds at most a tenth of `wait_s` to it, so a machine that stalls does not use
+    it up.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
@@ -56,7 +57,8 @@ class Delivery:
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         empty = _last_refusals(history, max(gone_ns, default=0))
         if not asked_for(self.wait_s, empty):
-            return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
+            reason = f"the run ended while {len(missing)} tasks were waiting"
+            return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         task, cause = missing[0].invocation.key, missing[0]
         at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
         what = "was submitted" if cause.invocation.f == "submit" else "lost its worker"
@@ -83,7 +85,7 @@ class Succession:
 
     Why it is sound: the last grant was given back, or its timeout is part of the wait. Whoever else may hold the lock
     had a call of unknown outcome. Then holds must expire, or the call was a request that was cancelled. The wait begins
-    when that worker is gone, so that it renews nothing. It is measured as in Delivery, so neither a stall nor a fault
+    when that worker is gone, so that it renews nothing. It is measured as in Delivery, so no stall, fault or outage
     uses it up. A release of unknown outcome leaves no doubt if somebody else got the lock afterwards, or if it was
     tried again without a fault in its way, and the library said that it has released the lock or does not have it.
 
@@ -121,7 +123,7 @@ class Succession:
         since = f"; {told(cause)}" if cause else ""
         if not ((not kept or self.expires) and asked_for(self.wait_s, refusals)):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
-            return Verdict(status="unknown", reasons=(reason,))
+            return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         why = "was given back" if not (kept or (cause and self.expires)) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
         summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
@@ -174,10 +176,19 @@ def told(call: Operation) -> str:
 
 
 def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
-    """Return the refused requests for a task, the lock or the leadership after the last success and the last heal."""
-    healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
+    """Return the refused requests for a task, the lock or the leadership after the last success, heal and outage."""
+    healed_ns = (served_ns(history), *(fault.end_ns or NEVER_COMPLETES for fault in history.faults))
     busy_ns = max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
     return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > busy_ns]
+
+
+def _outage(history: History) -> list[str]:
+    """Return a remark if the server's cluster had an outage after the last heal."""
+    since_ns = served_ns(history)
+    if since_ns <= max((fault.end_ns or NEVER_COMPLETES for fault in history.faults), default=0):
+        return []
+    until = "the end of the run" if since_ns == NEVER_COMPLETES else seconds(since_ns)[0]
+    return [f"not all nodes of the server served until {until}, although no fault was active: is the machine too busy?"]
 
 
 def is_refusal(call: Operation) -> bool:

@@ -24,6 +24,7 @@ class Board:
         unreleased: the slots whose last release has an unknown outcome, and can be tried again.
         present: the slots whose first object has been made.
         has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
+        outage_s: until when the server's cluster was last seen not to serve.
     """
 
     def __init__(self, run: str) -> None:
@@ -37,6 +38,7 @@ class Board:
         self.unreleased: set[str] = set()
         self.present: set[str] = set()
         self.has_record_lock: bool | None = None
+        self.outage_s = 0.0
 
     def new_name(self, prefix: str) -> str:
         """Return a name for a worker or a task."""

@@ -31,6 +31,7 @@ from kingslayer.harness.subjects.library.board import Board
 from kingslayer.harness.subjects.library.client import FunctionClient, Shared
 from kingslayer.harness.subjects.library.criteria import criteria, reach
 from kingslayer.harness.subjects.library.instance import CAMPAIGN, MISTAKES, Recipe
+from kingslayer.harness.subjects.library.outages import Outages
 from kingslayer.harness.subjects.library.processes import forking
 from kingslayer.harness.subjects.library.programs import Program, launching
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
@@ -255,9 +256,11 @@ class Library(Subject):
         return [name for name, is_async in methods.items() if any(is_async or not each for each in self._cancels())]
 
     async def prepare(self, run: Run) -> Sequence[Job]:
-        """Return the job that notices a crash of the server."""
-        server = self._shared.server
-        return [server.lost()] if server else []
+        """Return the jobs that notice a crash of the server, and its outages."""
+        if (server := self._shared.server) is None:
+            return []
+        self._outages = Outages(server.serves, self._shared.board, run.recorder)
+        return [server.lost(), self._outages.watch()]
 
     def client(self, node: str) -> FunctionClient:
         """Return a new worker for a slot."""
@@ -281,7 +284,9 @@ class Library(Subject):
         return ScriptPerWorker(slots, partial(work.start, self.checked.steps))
 
     async def finish(self, run: Run, drive: Drive) -> None:
-        """Close the objects that were put aside, and record which places the faults have hit."""
+        """Look at the server once more, record which places the faults have hit, and close the objects put aside."""
+        if self._shared.server and not run.stop.is_set():
+            await self._outages.look()
         self.schedule = self._shared.faults.followed(self.schedule)
         if sites := self._shared.workers.sites.never_hit(self._cancels()):
             run.recorder.record(RUN, "info", NEVER_HIT, None, None, sites)

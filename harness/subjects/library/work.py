@@ -49,6 +49,9 @@ SETTLE_S: Final = 1.0
 STALLS_S_MAX: Final = 3.0
 """Workers wait this much longer at most because of gaps, which calls that hang cause too."""
 
+OUTAGE_WAITS_MAX: Final = 3
+"""An outage of the server starts the workers' wait again, unless they have already waited this many times as long."""
+
 READERS: Final = (0.8, 0.2)
 READERS_S: Final = 0.5
 """The shares of the requests for reading, which take turns of this length. Or readers would starve the writers."""
@@ -472,6 +475,7 @@ class Work:
         """Return whether to go on waiting. Like the checker, this counts a gap for a tenth of the wait at most."""
         now_s, wait_s = self.now_s(), self.promises.wait_s
         since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
+        since_s = max(since_s, min(self.board.outage_s, since_s + OUTAGE_WAITS_MAX * wait_s))
         gap_s = now_s - max(since_s, self._asked_s)
         self._stalled_s = (self._stalled_s if self._asked_s > since_s else 0.0) + max(0.0, gap_s - wait_s / 10)
         self._asked_s = now_s

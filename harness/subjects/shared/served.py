@@ -69,6 +69,10 @@ class Served(ABC):
     async def lost(self) -> None:
         """Raise ClusterError when the server has ended by itself. This is a job for the run."""
 
+    async def serves(self) -> bool:
+        """Return whether all nodes serve now. Only a cluster can tell, and a single server is assumed to."""
+        return True
+
     def require_used(self, slot: str, before_bytes: int = 0) -> None:
         """Check the link of a slot whose worker must have talked to the server since the link had carried this much.
 
@@ -118,6 +122,9 @@ class _Cluster(Served):
 
     async def restart(self, name: str) -> None:
         await self._cluster.system.start(self._cluster.nodes[name])
+
+    async def serves(self) -> bool:
+        return await self._cluster.serves()
 
     async def recovered(self) -> None:
         await self._cluster.recovered()

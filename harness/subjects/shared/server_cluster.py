@@ -25,6 +25,8 @@ from kingslayer.nemesis.targets import leader_in
 from kingslayer.platforms.needs import require_linux
 
 RECOVER_S: Final = 90.0
+ANSWER_S: Final = 2.0
+"""A node that takes longer to say whether it serves does not."""
 
 
 class ServerCluster:
@@ -84,6 +86,11 @@ class ServerCluster:
         if not isinstance(system := self.system, HasStatus):
             return None
         return leader_in(await asyncio.gather(*map(system.status, self.nodes.values()), return_exceptions=True))
+
+    async def serves(self) -> bool:
+        """Return whether all nodes serve now."""
+        asked = (asyncio.wait_for(self.system.ready(node), ANSWER_S) for node in self.nodes.values())
+        return all(answer is True for answer in await asyncio.gather(*asked, return_exceptions=True))
 
     async def recovered(self) -> None:
         """Wait until all nodes serve. Until then, a library cannot be blamed for a lock that nobody gets.

@@ -7,8 +7,9 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
+from kingslayer.checkers.locks.workers import SERVES
 from kingslayer.history.history import History
-from kingslayer.history.op import NEMESIS, STALL, Op
+from kingslayer.history.op import NEMESIS, RUN, STALL, Op
 
 NEVER = float("inf")
 """The end of an operation without a completion."""
@@ -89,6 +90,11 @@ def stall(begin: float, end: float, node: str | None = None) -> Did:
     """Return the event of a time, in seconds, in which a node or the harness did not run."""
     value = {"begin_ns": round(begin * SECOND_NS), "end_ns": round(end * SECOND_NS)}
     return Did(STALL, None, value, "info", None, NO_CALL, end, STALL if node is None else f"{STALL}:{node}", node)
+
+
+def outage(begin: float, end: float = NEVER) -> list[Did]:
+    """Return the events of a time, in seconds, in which a library's server cluster did not serve."""
+    return [Did(SERVES, None, serves, "info", None, NO_CALL, at, RUN) for serves, at in ((False, begin), (True, end))]
 
 
 def status(node: str, begin: float, end: float, role: str, term: int | None, leader: str | None = None) -> Did:

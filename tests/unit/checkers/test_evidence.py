@@ -10,7 +10,7 @@ from kingslayer.checkers.locks.reach import Reach
 from kingslayer.checkers.locks.renewals import Renewal
 from kingslayer.checkers.locks.workers import AGAIN
 from kingslayer.checkers.tasks.delivery import Delivery, Succession
-from tests.unit.checkers.histories import Did, fault, history, stall
+from tests.unit.checkers.histories import Did, fault, history, outage, stall
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
 EMPTY = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(30, 42)]
@@ -72,6 +72,18 @@ def test_a_release_that_was_tried_again_settles_the_doubt():
         assert kinds(lasting, *LOST, *retry, *REFUSALS) == ["stuck"]
     for retry in ([], [again("info")], [again("fail", "not sent")], [refused, fault("reset", 2, 6)]):
         assert lasting.check(history([*LOST, *retry, *REFUSALS])).status == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("checker", "ops"), [(Succession(10, False), [*hold(0, 0, 1), *REFUSALS]), (Delivery(10), [did(0, "submit", 0, 1)])]
+)
+def test_only_refusals_after_the_last_outage_count(checker, ops):
+    """A cluster that does not serve makes a correct library refuse, and its new leader may prolong all leases."""
+    ops = [*ops, *(each._replace(begin=each.begin - 20, end=each.end - 20, process=8) for each in EMPTY)]
+    assert checker.check(history([*ops, outage(3, 9)])).status == "invalid"
+    for trouble in (outage(3, 12), outage(15, 15.2), outage(21.8)):
+        verdict = checker.check(history([*ops, trouble]))
+        assert (verdict.status, "no fault was active" in verdict.reasons[-1]) == ("unknown", True)
 
 
 def test_a_second_release_may_free_the_next_holder():

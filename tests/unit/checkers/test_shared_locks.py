@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from kingslayer.checkers.locks.permits import AllPermits
 from kingslayer.checkers.locks.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from kingslayer.checkers.tasks.delivery import Succession
-from tests.unit.checkers.histories import fault, history
+from tests.unit.checkers.histories import fault, history, outage
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
 
@@ -86,7 +86,7 @@ def test_a_lost_permit(wording):
     (found,) = LASTING.check(history(ONE_OF_TWO)).anomalies
     assert found.kind == "stuck"
     wording(found.summary, 2, 12, 1)
-    for twin in (hold(0, 8, 30), hold(0, 25, 26), fault("reset", 1, 15)):
+    for twin in (hold(0, 8, 30), hold(0, 25, 26), fault("reset", 1, 15), outage(14, 15)):
         verdict = LASTING.check(history([*ONE_OF_TWO, twin]))
         assert (verdict.status, verdict.anomalies) == ("valid", ())
 

@@ -1,18 +1,20 @@
 """What a run of a library plans, without a clock: its faults, and the modules and holds of its workers."""
 
+import asyncio
 import math
 import sys
 from collections import Counter
 from itertools import islice
 from random import Random
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
 from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.outages import Outages
 from kingslayer.harness.subjects.library.processes import _own_modules
 from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.work import ROUND_S, Work
+from kingslayer.harness.subjects.library.work import OUTAGE_WAITS_MAX, ROUND_S, Work
 from kingslayer.harness.subjects.shared.faults import FIRST_POINTS, groups, planned
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
@@ -69,6 +71,30 @@ def test_a_hold_outlasts_the_pause_of_another_worker():
     calls = clock.calls(work.lock("w1", Random(1)), lambda _: "ok")
     assert (next(calls), next(calls)) == ("acquire", "release")
     assert 0.5 + 3 * ROUND_S < clock.now_s < promises.timeout
+
+
+def test_an_outage_lasts_until_the_server_is_seen_to_serve():
+    """The history gets each change, and the workers get the time of the first good look."""
+    board, events, answers = Board("r"), [], [True, False, False, True, True]
+    recorder = SimpleNamespace(now_ns=lambda: (5 - len(answers)) * 1e9, record=lambda *event: events.append(event[-1]))
+    outages = Outages(lambda: asyncio.sleep(0, answers.pop(0)), board, recorder)
+    while answers:
+        asyncio.run(outages.look())
+    assert (events, board.outage_s) == ([False, True], 4)
+
+
+@pytest.mark.parametrize(("outage_s", "since_s"), [(0, 5), (12, 12), (math.inf, 5 + OUTAGE_WAITS_MAX * 10)])
+def test_workers_wait_again_after_an_outage(outage_s, since_s):
+    """So a stuck lock still shows. A server that never serves again does not keep the run from ending."""
+    clock, board = Clock(), Board("r")
+
+    def answer(call):
+        board.outage_s = min(clock.now_s, outage_s)
+        return "fail"
+
+    work = Work(board, (), Promises(None, False, 5, 10), lambda: clock.now_s, lambda: math.inf, [])
+    assert {*clock.calls(work.lock("w1", Random(1)), answer)} == {"acquire"}
+    assert since_s + 10 < clock.now_s < since_s + 14
 
 
 def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():

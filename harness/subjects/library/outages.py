@@ -1,0 +1,53 @@
+"""The outages of a library's server.
+
+A cluster on a busy machine may lose its leader although no fault is active. Then even a correct library grants nothing,
+so the checkers of progress count only the time after the last outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from kingslayer.checkers.locks.workers import SERVES
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.subjects.library.board import Board
+from kingslayer.history.op import RUN
+
+LOOK_S: Final = 0.25
+"""The time between two looks at the server."""
+
+
+@dataclass(slots=True)
+class Outages:
+    """Tells the history and the workers when the server does not serve.
+
+    Attributes:
+        serves: returns whether it does now.
+        board: shared with the workers.
+        recorder: of the run.
+    """
+
+    serves: Callable[[], Awaitable[bool]]
+    board: Board
+    recorder: Recorder
+    _has_served: bool = True
+    _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    async def watch(self) -> None:
+        """Look at the server again and again. This is a job for the run."""
+        while True:
+            await self.look()
+            await asyncio.sleep(LOOK_S)
+
+    async def look(self) -> None:
+        """Look at the server once. An outage lasts until a look shows that it is over."""
+        async with self._turn:
+            serves = await self.serves()
+            if not (serves and self._has_served):
+                self.board.outage_s = self.recorder.now_ns() / 1e9
+            if serves != self._has_served:
+                self.recorder.record(RUN, "info", SERVES, None, None, serves)
+            self._has_served = serves
