@@ -213,8 +213,11 @@ class Work:
                 yield from self._hold(slot, ending, random)
 
     def elector(self, slot: str, random: Random) -> Script:
-        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn."""
-        since_s, is_last = None, False
+        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn.
+
+        A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win.
+        """
+        since_s, is_last, has_left = None, False, False
         while since_s is not None or self._needs_grant():
             yield self._until_next(POLL_S)
             if (yield Call("lead")) != "ok":
@@ -225,6 +228,7 @@ class Work:
                 self._progress_s = self.now_s()
             if since_s is None:
                 since_s, is_last = self.now_s(), self._granted(slot, least=0)
+                self._is_handed_over |= has_left
             if self._may_go(slot, since_s):
                 self._resigns = "resign" in self.methods and not self._resigns
                 if self._resigns and (yield Call("resign")) == "ok":
@@ -233,9 +237,7 @@ class Work:
                         return
                 if not self._is_handed_over:
                     yield Call("die")
-                since_s, self._progress_s = None, self.now_s()
-                if is_last:
-                    return
+                since_s, self._progress_s, has_left = None, self.now_s(), is_last
 
     def _mode(self, random: Random) -> dict[str, str] | None:
         """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""

@@ -112,6 +112,14 @@ def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():
     assert next(calls) == "die"
 
 
+def test_the_slot_of_the_last_leader_is_still_watched():
+    """Its new worker may be the successor. If nobody asked it, the history would show no leader, and so `stuck`."""
+    clock = Clock()
+    work = Work(Board("r"), (), Promises(1, False, 0, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
+    calls = [*clock.calls(work.elector("w1", Random(1)), lambda _: "ok")]
+    assert (calls.count("die"), calls[-1]) == (1, "lead")
+
+
 def test_an_elector_stays_for_some_polls_after_a_heal():
     """Its predecessor may have been paused, and still believe that it leads."""
     clock, promises = Clock(), Promises(1, False, 60, 10, 1)
