@@ -12,6 +12,8 @@ from kingslayer.history.op import GONE
 
 CANCEL: Final = "cancel"
 """The family of faults that cancels a call."""
+PAUSE: Final = "pause-worker"
+KILL: Final = "kill-worker"
 CANCELLED: Final = "cancelled at"
 """How the error of a call begins that a fault has cancelled."""
 AGAIN: Final = "again"

@@ -11,9 +11,9 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
-from kingslayer.checkers.locks.workers import CANCEL, REFUSED, Lives, name_of, served_ns, was_cancelled
+from kingslayer.checkers.locks.workers import CANCEL, KILL, PAUSE, REFUSED, Lives, name_of, served_ns, was_cancelled
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
 
 
@@ -87,7 +87,9 @@ class Succession:
     had a call of unknown outcome. Then holds must expire, or the call was a request that was cancelled. The wait begins
     when that worker is gone, so that it renews nothing. It is measured as in Delivery, so no stall, fault or outage
     uses it up. A release of unknown outcome leaves no doubt if somebody else got the lock afterwards, or if it was
-    tried again without a fault in its way, and the library said that it has released the lock or does not have it.
+    tried again without a fault in its way, and the library said that it has released the lock or does not have it. A
+    release that failed is in doubt as well if a fault may have kept it from the server. That is any earlier fault of a
+    link or of the server, and any pause during the hold, except one in which another worker took the holder's place.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
@@ -114,8 +116,8 @@ class Succession:
         retry = _answered_retry(history, last)
         kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
         doubts = doubts_of(history, holds, kept)
-        if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
-            doubts.append(ending)  # a fault may have kept it from the server
+        if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
+            doubts.append(ending)
         refusals = _last_refusals(history, max((self.gone_ns(each, lives) for each in doubts), default=0))
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
@@ -143,6 +145,21 @@ def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) ->
     lives = Lives(history)
     settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
     return [each for each in history.operations() if lives.is_in_doubt(each) and each.row not in settled]
+
+
+def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
+    """Return whether a hold ended with a call that failed, and a fault may have kept that call from the server."""
+    ending, end_ns = hold.ending, fault.end_ns or NEVER_COMPLETES
+    if not ending or ending.outcome != "fail" or ending.invocation.f in GRANTS or ending.end_ns < fault.inject_ns:
+        return False
+    if fault.kind != PAUSE:
+        return fault.kind not in (CANCEL, KILL)  # a library may notice a broken connection much later
+    is_taken_over = hold.grant.invocation.node in fault.params.get("nodes", ()) and any(
+        (fault.active_ns or end_ns) < other.grant.begin_ns and other.grant.end_ns < end_ns
+        for other in rivals
+        if other is not hold
+    )
+    return hold.grant.begin_ns <= end_ns and not is_taken_over
 
 
 def _releases(hold: Hold) -> list[Operation]:

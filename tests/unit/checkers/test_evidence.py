@@ -86,6 +86,25 @@ def test_only_refusals_after_the_last_outage_count(checker, ops):
         assert (verdict.status, "no fault was active" in verdict.reasons[-1]) == ("unknown", True)
 
 
+@given(
+    st.sampled_from(["pause-worker", "kill-worker", "cancel", "reset", "kill-server"]),
+    st.sampled_from(["w0", "w2"]),
+    st.sampled_from([(0, 0.5), (2, 5), (2, 8), (8, 9)]),
+    st.sampled_from([None, 1.2, 3]),
+)
+def test_refused_releases_agree_with_a_simulated_holder(kind, hit, span, rival_s):
+    """The lock is stuck exactly if the holder cannot be renewing a lock whose release did not get through."""
+    ops = [did(0, "acquire", 1, 6), did(0, "release", 7, 7.5, "fail")]
+    ops = [*(each._replace(node="w0") for each in ops), *(hold(1, rival_s, rival_s + 0.3) if rival_s else ())]
+    may_be_cut_off = False
+    for now_s in (tick / 10 for tick in range(76)):
+        if span[0] <= now_s <= span[1]:
+            may_be_cut_off |= kind in ("reset", "kill-server") or (kind == "pause-worker" and now_s >= 1)
+    is_replaced = kind == "pause-worker" and hit == "w0" and rival_s and span[0] < rival_s < span[1]
+    found = kinds(Succession(10, expires=True), *ops, fault(kind, *span, [hit]), *REFUSALS)
+    assert found == ([] if may_be_cut_off and not is_replaced else ["stuck"])
+
+
 def test_a_second_release_may_free_the_next_holder():
     """That is an anomaly only if the owner is checked."""
     ops = *LOST, did(1, "acquire", 3.2, 3.5), again("ok"), did(2, "acquire", 6, 7)
