@@ -177,7 +177,8 @@ class _OnWorker:
             place = await workers.catch_at_site(point, self._family.name, self._strike)
             if place := place or await workers.catch(Breakpoint(point), self._strike):
                 return self._found | _no_site(point) | place
-        for name in (*filter(None, [workers.holder()]), *workers.nodes):
+        names = (*filter(None, [workers.holder()]), *workers.nodes)
+        for name in sorted(names, key=lambda name: name == workers.spared()):
             if await self._strike(name):
                 return self._found | _no_site(point)
         raise Definite("no worker is running")

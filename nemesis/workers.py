@@ -116,6 +116,7 @@ class WorkerGroup(Generic[W]):
 
     Attributes:
         holder: returns the worker that got something last.
+        spared: returns the worker that a fault hits only if there is no other; None if there is none.
         relays: the link of each worker to the server; empty without a server.
         reach_s: how long it may take until a worker gets something. 0 if their calls can have no breakpoints.
         pause_s: how long a pause must last, so that the paused worker loses what it has.
@@ -128,6 +129,7 @@ class WorkerGroup(Generic[W]):
 
     holder: Callable[[], str | None]
     nodes: dict[str, W] = field(default_factory=dict)
+    spared: Callable[[], str | None] = lambda: None
     relays: Mapping[str, Link] = field(default_factory=dict)
     reach_s: float = 0.0
     pause_s: float = 0.0

@@ -24,6 +24,10 @@ class Board:
         unreleased: the slots whose last release has an unknown outcome, and can be tried again.
         present: the slots whose first object has been made.
         has_record_lock: whether this process had a POSIX record lock after the first grant; None before.
+        spared: the slot whose worker's release was refused after a fault. Its object may still act as a holder, say by
+            renewing the lease of the next one. That shows only if it lives on while that holder dies. So faults avoid
+            it until the lock has passed on from a dead holder.
+        has_died_since: whether a holder has died since that release. Then no other worker is spared in this run.
         outage_s: until when the server's cluster was last seen not to serve.
     """
 
@@ -38,6 +42,8 @@ class Board:
         self.unreleased: set[str] = set()
         self.present: set[str] = set()
         self.has_record_lock: bool | None = None
+        self.spared: str | None = None
+        self.has_died_since = False
         self.outage_s = 0.0
 
     def new_name(self, prefix: str) -> str:
@@ -59,6 +65,12 @@ class Board:
     def granted(self, slot: str) -> None:
         """Note a grant of the lock or the leadership."""
         self.holder, self.is_free, self.grants = slot, False, self.grants + 1
+        self.spared = None if self.has_died_since else self.spared
+
+    def release_refused(self, slot: str) -> None:
+        """Spare a worker, unless another one is or was."""
+        if not (self.spared or self.has_died_since):
+            self.spared = slot
 
     def loss_of(self, slot: str) -> Callable[[], bool]:
         """Return a test of whether others have got what a slot has now, or is just being given."""

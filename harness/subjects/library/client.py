@@ -85,6 +85,7 @@ class FunctionClient:
         if self._worker is not None:
             return
         slot, server, self._calls_left, self._called = self._slot, self._shared.server, None, set()
+        self._board.spared = None if self._board.spared == slot.name else self._board.spared
         self._worker = worker = await slot.take()
         self._name = self._board.new_name(slot.name)
         self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
@@ -165,7 +166,11 @@ class FunctionClient:
         self._releases = self._releases + 1 if is_retry else 1
         try:
             await self._call("release", is_retry=is_retry)
-        except (Definite, ContractError):
+        except Definite:
+            if self._shared.timeout_s and self._shared.faults.has_begun and not is_retry:
+                self._board.release_refused(self._slot.name)
+            raise
+        except ContractError:
             raise
         except Exception:
             if self._releases < RELEASES_MAX and not (isinstance(self._worker, Process) and self._worker.has_ended):
@@ -210,8 +215,9 @@ class FunctionClient:
     async def _call(self, method: str, *args: str, is_retry: bool = False) -> Any:
         faults = self._shared.faults
         sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s(self._shared.schedule)
+        is_spared = is_retry or self._board.spared == self._slot.name
         try:
-            answer = await self._send(method, args, None if is_retry else self._shared.workers.breakpoint)
+            answer = await self._send(method, args, None if is_spared else self._shared.workers.breakpoint)
         except Indefinite as reason:
             self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
             raise

@@ -125,7 +125,7 @@ class Library(Subject):
         names = [f"w{number + 1}" for number in range(self.config.concurrency)]
         board = Board(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
         async with AsyncExitStack() as stack:  # what it enters first ends last
-            workers, server = WorkerGroup[Slot](lambda: board.holder), None
+            workers, server = WorkerGroup[Slot](lambda: board.holder, spared=lambda: board.spared), None
             if self.recipe.is_virtual:
                 stack.enter_context(refusing_real_clocks(run.stop.fail))
             if self.server is not None:

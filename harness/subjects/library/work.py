@@ -272,9 +272,10 @@ class Work:
             return False
         if any(other != slot and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
+        term_s = 1.5 * timeout_s + OVERLAP_S / 2
         if not self._running() and len(self._believed_s) > 1:  # the first leader must show that it renews
-            return now_s - since_s > OVERLAP_S / 2
-        return min(now_s - since_s, self.next_fault_s() - now_s) > 1.5 * timeout_s + OVERLAP_S / 2
+            return now_s - since_s > OVERLAP_S / 2 and now_s - self._calm_s > term_s  # leases from before a heal end
+        return min(now_s - since_s, self.next_fault_s() - now_s) > term_s
 
     def _arrive(self, slot: str) -> Script:
         """Let a newcomer wait until a holder invites it, at most for half of the run."""
@@ -287,6 +288,7 @@ class Work:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
         is_last = not self._running() and self._grants >= least and not (self._renews() or self._lacks_modes())
+        is_last &= self.board.spared in (None, slot)
         self._is_handed_over |= is_last and self.board.holder not in (None, slot)
         self.board.granted(slot)
         self._progress_s = self.now_s()
@@ -379,7 +381,13 @@ class Work:
         """Keep what the worker got for a while, and end the hold."""
         timeout_s, stop = self.promises.tested_timeout_s, self.awaits_rare_site()
         is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
-        if timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
+        if self.board.spared == slot:
+            yield ending
+            yield ROUND_S
+        elif self.board.spared:
+            self.board.has_died_since = True
+            yield self._dying(ending.key)
+        elif timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
             self._provoked = stop
             yield self._dying(ending.key)
         elif self._renews() and not (self._is_renewing or self._running()) and is_calm:

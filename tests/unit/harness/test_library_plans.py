@@ -73,6 +73,21 @@ def test_a_hold_outlasts_the_pause_of_another_worker():
     assert 0.5 + 3 * ROUND_S < clock.now_s < promises.timeout
 
 
+def test_a_holder_dies_while_the_worker_with_a_refused_release_lives():
+    """That worker may still renew the lease. It is spared until the lock has passed on, and only one worker is."""
+    clock, board = Clock(), Board("r")
+    work = Work(board, (), Promises(1, False, 20, 10), lambda: clock.now_s, lambda: 0, [], awaits_rare_site=object)
+
+    def turn(slot):
+        return [*islice(clock.calls(work.lock(slot, Random(1)), lambda _: "ok"), 2)][-1], board.spared
+
+    board.release_refused("w1")
+    board.release_refused("w2")
+    assert (turn("w1"), turn("w2"), turn("w3")[1]) == (("release", "w1"), ("die", "w1"), None)
+    board.release_refused("w3")
+    assert board.spared is None
+
+
 def test_an_outage_lasts_until_the_server_is_seen_to_serve():
     """The history gets each change, and the workers get the time of the first good look."""
     board, events, answers = Board("r"), [], [True, False, False, True, True]
@@ -118,6 +133,15 @@ def test_the_slot_of_the_last_leader_is_still_watched():
     work = Work(Board("r"), (), Promises(1, False, 0, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
     calls = [*clock.calls(work.elector("w1", Random(1)), lambda _: "ok")]
     assert (calls.count("die"), calls[-1]) == (1, "lead")
+
+
+def test_a_leader_outlasts_the_leases_from_before_the_last_heal():
+    """It may lead on one of them, and then a second leader comes when that lease expires."""
+    clock, promises = Clock(), Promises(2, False, 5, 10, 2)
+    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, [])
+    assert [*islice(clock.calls(work.elector("w2", Random(1)), lambda _: "ok"), 2)] == ["lead", "lead"]
+    assert {*clock.calls(work.elector("w1", Random(1)), lambda _: "ok" if clock.now_s > 5 else "fail")} == {"lead"}
+    assert 5 + 1.5 * promises.timeout < clock.now_s < 5 + 2 * promises.timeout
 
 
 def test_an_elector_stays_for_some_polls_after_a_heal():
