@@ -114,9 +114,13 @@ class FunctionClient:
 
     async def invoke(self, call: Call) -> str | dict[str, int] | None:
         """Do one call. Return the task for a claim, and the term for the question whether an elector leads."""
-        if self._worker is None or (isinstance(self._worker, Process) and self._worker.has_ended):
-            if not self._slot.is_hit:
-                await self._replace()
+        if self._is_dead:
+            try:
+                if not self._slot.is_hit:
+                    await self._replace()
+            except Indefinite:
+                if not self._is_dead:  # or else the next fault has killed the new worker, before this call was sent
+                    raise
             raise Definite("not sent: the worker was dead")
         if self._calls_left is not None and call.f in GRANTS:
             self._calls_left -= 1
@@ -146,6 +150,10 @@ class FunctionClient:
                 self._board.is_free |= self._board.holder == self._slot.name
         return None
 
+    @property
+    def _is_dead(self) -> bool:
+        return self._worker is None or (isinstance(self._worker, Process) and self._worker.has_ended)
+
     async def _replace(self, is_polite: bool = True) -> None:
         await self.close(is_polite)
         await self.open()
@@ -173,7 +181,7 @@ class FunctionClient:
         except ContractError:
             raise
         except Exception:
-            if self._releases < RELEASES_MAX and not (isinstance(self._worker, Process) and self._worker.has_ended):
+            if self._releases < RELEASES_MAX and not self._is_dead:
                 self._stays, self._calls_left = True, 0
                 self._board.unreleased.add(self._slot.name)
             raise

@@ -7,12 +7,15 @@ from collections import Counter
 from itertools import islice
 from random import Random
 from types import ModuleType, SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.client import FunctionClient
 from kingslayer.harness.subjects.library.outages import Outages
-from kingslayer.harness.subjects.library.processes import _own_modules
+from kingslayer.harness.subjects.library.processes import Process, _own_modules
 from kingslayer.harness.subjects.library.promises import Promises
 from kingslayer.harness.subjects.library.work import OUTAGE_WAITS_MAX, ROUND_S, Work
 from kingslayer.harness.subjects.shared.faults import FIRST_POINTS, groups, planned
@@ -86,6 +89,16 @@ def test_a_holder_dies_while_the_worker_with_a_refused_release_lives():
     assert (turn("w1"), turn("w2"), turn("w3")[1]) == (("release", "w1"), ("die", "w1"), None)
     board.release_refused("w3")
     assert board.spared is None
+
+
+@pytest.mark.parametrize(("has_ended", "outcome"), [(True, Definite), (False, Indefinite)])
+def test_a_call_is_not_sent_if_its_new_worker_is_killed_at_its_start(has_ended, outcome):
+    """An unknown outcome that belongs to no worker's life would excuse a stuck lock for ever."""
+    worker = Mock(Process, has_ended=has_ended, open=AsyncMock(side_effect=Indefinite("no answer")))
+    slot = Mock(is_hit=False, take=AsyncMock(return_value=worker))
+    client = FunctionClient(Mock(board=Board("r"), server=None), slot)
+    with pytest.raises(outcome):
+        asyncio.run(client.invoke(Call("acquire")))
 
 
 def test_an_outage_lasts_until_the_server_is_seen_to_serve():
