@@ -11,9 +11,9 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
-from kingslayer.checkers.locks.workers import CANCEL, REFUSED, Lives, name_of, was_cancelled
+from kingslayer.checkers.locks.workers import CANCEL, KILL, PAUSE, REFUSED, Lives, name_of, served_ns, was_cancelled
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.verdict import Verdict
 
 
@@ -32,8 +32,9 @@ class Delivery:
     it reached no server. If claims expire and its worker is gone, the task must come back, unless it has used up its
     deliveries. A queue allows two, or as many as it was seen to give to a task whose workers died. More tasks must be
     missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The wait
-    begins with the first empty answer after all other work, the last heal, and the end of those workers. Each answer
-    adds at most a tenth of `wait_s` to it, so a machine that stalls does not use it up.
+    begins with the first empty answer after all other work, the last heal, the last outage of the server's cluster, and
+    the end of those workers. Each answer adds at most a tenth of `wait_s` to it, so a machine that stalls does not use
+    it up.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
@@ -56,7 +57,8 @@ class Delivery:
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
         empty = _last_refusals(history, max(gone_ns, default=0))
         if not asked_for(self.wait_s, empty):
-            return Verdict(status="unknown", reasons=(f"the run ended while {len(missing)} tasks were waiting",))
+            reason = f"the run ended while {len(missing)} tasks were waiting"
+            return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         task, cause = missing[0].invocation.key, missing[0]
         at, first, last = seconds(cause.end_ns, empty[0].begin_ns, empty[-1].end_ns)
         what = "was submitted" if cause.invocation.f == "submit" else "lost its worker"
@@ -83,9 +85,11 @@ class Succession:
 
     Why it is sound: the last grant was given back, or its timeout is part of the wait. Whoever else may hold the lock
     had a call of unknown outcome. Then holds must expire, or the call was a request that was cancelled. The wait begins
-    when that worker is gone, so that it renews nothing. It is measured as in Delivery, so neither a stall nor a fault
+    when that worker is gone, so that it renews nothing. It is measured as in Delivery, so no stall, fault or outage
     uses it up. A release of unknown outcome leaves no doubt if somebody else got the lock afterwards, or if it was
-    tried again without a fault in its way, and the library said that it has released the lock or does not have it.
+    tried again without a fault in its way, and the library said that it has released the lock or does not have it. A
+    release that failed is in doubt as well if a fault may have kept it from the server. That is any earlier fault of a
+    link or of the server, and any pause during the hold, except one in which another worker took the holder's place.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
@@ -112,8 +116,8 @@ class Succession:
         retry = _answered_retry(history, last)
         kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
         doubts = doubts_of(history, holds, kept)
-        if history.faults and ending and ending.outcome == "fail" and ending.invocation.f not in GRANTS:
-            doubts.append(ending)  # a fault may have kept it from the server
+        if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
+            doubts.append(ending)
         refusals = _last_refusals(history, max((self.gone_ns(each, lives) for each in doubts), default=0))
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
@@ -121,7 +125,7 @@ class Succession:
         since = f"; {told(cause)}" if cause else ""
         if not ((not kept or self.expires) and asked_for(self.wait_s, refusals)):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
-            return Verdict(status="unknown", reasons=(reason,))
+            return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         why = "was given back" if not (kept or (cause and self.expires)) else "should have expired"
         summary += f": {len(refusals):,} calls were refused, although it {why}"
         summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
@@ -141,6 +145,21 @@ def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) ->
     lives = Lives(history)
     settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
     return [each for each in history.operations() if lives.is_in_doubt(each) and each.row not in settled]
+
+
+def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
+    """Return whether a hold ended with a call that failed, and a fault may have kept that call from the server."""
+    ending, end_ns = hold.ending, fault.end_ns or NEVER_COMPLETES
+    if not ending or ending.outcome != "fail" or ending.invocation.f in GRANTS or ending.end_ns < fault.inject_ns:
+        return False
+    if fault.kind != PAUSE:
+        return fault.kind not in (CANCEL, KILL)  # a library may notice a broken connection much later
+    is_taken_over = hold.grant.invocation.node in fault.params.get("nodes", ()) and any(
+        (fault.active_ns or end_ns) < other.grant.begin_ns and other.grant.end_ns < end_ns
+        for other in rivals
+        if other is not hold
+    )
+    return hold.grant.begin_ns <= end_ns and not is_taken_over
 
 
 def _releases(hold: Hold) -> list[Operation]:
@@ -174,10 +193,19 @@ def told(call: Operation) -> str:
 
 
 def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
-    """Return the refused requests for a task, the lock or the leadership after the last success and the last heal."""
-    healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
+    """Return the refused requests for a task, the lock or the leadership after the last success, heal and outage."""
+    healed_ns = (served_ns(history), *(fault.end_ns or NEVER_COMPLETES for fault in history.faults))
     busy_ns = max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
     return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > busy_ns]
+
+
+def _outage(history: History) -> list[str]:
+    """Return a remark if the server's cluster had an outage after the last heal."""
+    since_ns = served_ns(history)
+    if since_ns <= max((fault.end_ns or NEVER_COMPLETES for fault in history.faults), default=0):
+        return []
+    until = "the end of the run" if since_ns == NEVER_COMPLETES else seconds(since_ns)[0]
+    return [f"not all nodes of the server served until {until}, although no fault was active: is the machine too busy?"]
 
 
 def is_refusal(call: Operation) -> bool:

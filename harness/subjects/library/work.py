@@ -49,6 +49,9 @@ SETTLE_S: Final = 1.0
 STALLS_S_MAX: Final = 3.0
 """Workers wait this much longer at most because of gaps, which calls that hang cause too."""
 
+OUTAGE_WAITS_MAX: Final = 3
+"""An outage of the server starts the workers' wait again, unless they have already waited this many times as long."""
+
 READERS: Final = (0.8, 0.2)
 READERS_S: Final = 0.5
 """The shares of the requests for reading, which take turns of this length. Or readers would starve the writers."""
@@ -210,8 +213,11 @@ class Work:
                 yield from self._hold(slot, ending, random)
 
     def elector(self, slot: str, random: Random) -> Script:
-        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn."""
-        since_s, is_last = None, False
+        """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn.
+
+        A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win.
+        """
+        since_s, is_last, has_left = None, False, False
         while since_s is not None or self._needs_grant():
             yield self._until_next(POLL_S)
             if (yield Call("lead")) != "ok":
@@ -222,6 +228,7 @@ class Work:
                 self._progress_s = self.now_s()
             if since_s is None:
                 since_s, is_last = self.now_s(), self._granted(slot, least=0)
+                self._is_handed_over |= has_left
             if self._may_go(slot, since_s):
                 self._resigns = "resign" in self.methods and not self._resigns
                 if self._resigns and (yield Call("resign")) == "ok":
@@ -230,9 +237,7 @@ class Work:
                         return
                 if not self._is_handed_over:
                     yield Call("die")
-                since_s, self._progress_s = None, self.now_s()
-                if is_last:
-                    return
+                since_s, self._progress_s, has_left = None, self.now_s(), is_last
 
     def _mode(self, random: Random) -> dict[str, str] | None:
         """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""
@@ -267,9 +272,10 @@ class Work:
             return False
         if any(other != slot and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
+        term_s = 1.5 * timeout_s + OVERLAP_S / 2
         if not self._running() and len(self._believed_s) > 1:  # the first leader must show that it renews
-            return now_s - since_s > OVERLAP_S / 2
-        return min(now_s - since_s, self.next_fault_s() - now_s) > 1.5 * timeout_s + OVERLAP_S / 2
+            return now_s - since_s > OVERLAP_S / 2 and now_s - self._calm_s > term_s  # leases from before a heal end
+        return min(now_s - since_s, self.next_fault_s() - now_s) > term_s
 
     def _arrive(self, slot: str) -> Script:
         """Let a newcomer wait until a holder invites it, at most for half of the run."""
@@ -282,6 +288,7 @@ class Work:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
         is_last = not self._running() and self._grants >= least and not (self._renews() or self._lacks_modes())
+        is_last &= self.board.spared in (None, slot)
         self._is_handed_over |= is_last and self.board.holder not in (None, slot)
         self.board.granted(slot)
         self._progress_s = self.now_s()
@@ -374,7 +381,13 @@ class Work:
         """Keep what the worker got for a while, and end the hold."""
         timeout_s, stop = self.promises.tested_timeout_s, self.awaits_rare_site()
         is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
-        if timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
+        if self.board.spared == slot:
+            yield ending
+            yield ROUND_S
+        elif self.board.spared:
+            self.board.has_died_since = True
+            yield self._dying(ending.key)
+        elif timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
             self._provoked = stop
             yield self._dying(ending.key)
         elif self._renews() and not (self._is_renewing or self._running()) and is_calm:
@@ -472,6 +485,7 @@ class Work:
         """Return whether to go on waiting. Like the checker, this counts a gap for a tenth of the wait at most."""
         now_s, wait_s = self.now_s(), self.promises.wait_s
         since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
+        since_s = max(since_s, min(self.board.outage_s, since_s + OUTAGE_WAITS_MAX * wait_s))
         gap_s = now_s - max(since_s, self._asked_s)
         self._stalled_s = (self._stalled_s if self._asked_s > since_s else 0.0) + max(0.0, gap_s - wait_s / 10)
         self._asked_s = now_s

@@ -10,7 +10,7 @@ from kingslayer.checkers.locks.reach import Reach
 from kingslayer.checkers.locks.renewals import Renewal
 from kingslayer.checkers.locks.workers import AGAIN
 from kingslayer.checkers.tasks.delivery import Delivery, Succession
-from tests.unit.checkers.histories import Did, fault, history, stall
+from tests.unit.checkers.histories import Did, fault, history, outage, stall
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
 EMPTY = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(30, 42)]
@@ -72,6 +72,37 @@ def test_a_release_that_was_tried_again_settles_the_doubt():
         assert kinds(lasting, *LOST, *retry, *REFUSALS) == ["stuck"]
     for retry in ([], [again("info")], [again("fail", "not sent")], [refused, fault("reset", 2, 6)]):
         assert lasting.check(history([*LOST, *retry, *REFUSALS])).status == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("checker", "ops"), [(Succession(10, False), [*hold(0, 0, 1), *REFUSALS]), (Delivery(10), [did(0, "submit", 0, 1)])]
+)
+def test_only_refusals_after_the_last_outage_count(checker, ops):
+    """A cluster that does not serve makes a correct library refuse, and its new leader may prolong all leases."""
+    ops = [*ops, *(each._replace(begin=each.begin - 20, end=each.end - 20, process=8) for each in EMPTY)]
+    assert checker.check(history([*ops, outage(3, 9)])).status == "invalid"
+    for trouble in (outage(3, 12), outage(15, 15.2), outage(21.8)):
+        verdict = checker.check(history([*ops, trouble]))
+        assert (verdict.status, "no fault was active" in verdict.reasons[-1]) == ("unknown", True)
+
+
+@given(
+    st.sampled_from(["pause-worker", "kill-worker", "cancel", "reset", "kill-server"]),
+    st.sampled_from(["w0", "w2"]),
+    st.sampled_from([(0, 0.5), (2, 5), (2, 8), (8, 9)]),
+    st.sampled_from([None, 1.2, 3]),
+)
+def test_refused_releases_agree_with_a_simulated_holder(kind, hit, span, rival_s):
+    """The lock is stuck exactly if the holder cannot be renewing a lock whose release did not get through."""
+    ops = [did(0, "acquire", 1, 6), did(0, "release", 7, 7.5, "fail")]
+    ops = [*(each._replace(node="w0") for each in ops), *(hold(1, rival_s, rival_s + 0.3) if rival_s else ())]
+    may_be_cut_off = False
+    for now_s in (tick / 10 for tick in range(76)):
+        if span[0] <= now_s <= span[1]:
+            may_be_cut_off |= kind in ("reset", "kill-server") or (kind == "pause-worker" and now_s >= 1)
+    is_replaced = kind == "pause-worker" and hit == "w0" and rival_s and span[0] < rival_s < span[1]
+    found = kinds(Succession(10, expires=True), *ops, fault(kind, *span, [hit]), *REFUSALS)
+    assert found == ([] if may_be_cut_off and not is_replaced else ["stuck"])
 
 
 def test_a_second_release_may_free_the_next_holder():
