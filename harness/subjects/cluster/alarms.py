@@ -32,7 +32,7 @@ DEFAULTS: Final = {
         r"\npanic: ",  # Go
         r"\nfatal error: ",
         r": panic serving ",  # Go's HTTP server survives the panic of a handler
-        r"panicked at \S+\.rs:\d+:\d+(:\n.*)?",  # Rust; the message is in the next line
+        r"panicked at \S+\.rs:\d+:\d+(:\r?\n.*)?",  # Rust; the message is in the next line
         r"panicked at '.*(\n.*){0,3}?', \S+\.rs:\d+",  # Rust before 1.73
         r"\nfatal runtime error: ",
         r"\nterminate called (after throwing .*(\n +what\(\).*)?|without an active exception)",  # C++
@@ -42,7 +42,7 @@ DEFAULTS: Final = {
         r"\n# A fatal error has been detected by the Java Runtime Environment",
         rf'Exception in thread ".*" java\.\w+\.(({_JAVA_BUGS})Exception|StackOverflowError)',
         r"\nFatal Python error: ",
-        rf"\nException in thread .*:\nTraceback .*(\n .*)+\n({_PYTHON_BUGS})Error\b",
+        rf"\nException in thread .*:\r?\nTraceback .*(\n .*)+\n({_PYTHON_BUGS})Error\b",
     ),
     FAILED_ASSERTION: (
         r": Assertion [`'].*' failed",  # glibc and libstdc++
