@@ -34,7 +34,7 @@ class RemoteNode:
         self.starts = 0
         self.agent = agent
         self.environment: Mapping[str, str] = {}  # of every server, unless its system says otherwise
-        self.vet_end: Callable[[ServerEnd], None] = lambda end: None  # raises ClusterError if the machine is to blame
+        self.vet_end: Callable[[ServerEnd], None] | None = None  # raises ClusterError if the machine is to blame
         self._parts: dict[str, RemotePart] = {}
 
     def __getattr__(self, name: str) -> Any:
@@ -80,6 +80,8 @@ class RemoteNode:
         root: Root | None = None,
         beside: Sequence[str] = (),
     ) -> int:
+        if self.vet_end and self.starts:  # what a server has forgotten by the machine's fault must not be read
+            await self.ends()
         image: dict[str, Any] = {"root": root._asdict(), "timeout_s": IMAGE_TIMEOUT_S} if root else {}
         logs: dict[str, Any] = {"log": log, "assertions": assertions_file(self.starts + 1)}
         env = {**self.environment, **(env or {})}
@@ -96,8 +98,9 @@ class RemoteNode:
 
     async def ends(self) -> Sequence[ServerEnd]:
         ends = [ServerEnd(**end) for end in await self.agent.call("ends")]
-        for end in ends:
-            self.vet_end(end)
+        if self.vet_end:
+            for end in ends:
+                self.vet_end(end)
         return ends
 
     async def lost(self) -> None:

@@ -58,6 +58,6 @@ def test_what_a_container_cannot_have_is_told():
     ensure_image()
     with web_container("--rm") as name:
         faults = server_faults(Server("localhost:1", container=name))
-        assert [each for each, why in faults.items() if why] == ["kill-server"]
+        assert [each for each, why in faults.items() if why] == ["kill-server", "partition-server"]
         with pytest.raises(UsageError, match=name):
             server_faults(Server("localhost:1", container=f"{name}-x"))

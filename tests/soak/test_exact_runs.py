@@ -107,16 +107,16 @@ def test_every_family_of_faults_works(tmp_path, families):
     assert {fault["kind"] for fault in faults if fault["verified"]} == set(families.split(","))
 
 
-def test_pytest_and_a_campaign_on_dask_give_the_history_of_a_run(tmp_path):
-    """They have the same options, and so the same guest."""
+def test_a_campaign_on_dask_and_pytest_do_exact_runs(tmp_path):
+    """The campaign has the history of the plain run. pytest derives another seed from the test's name."""
     command(tmp_path, "run", "etcd", *tiny())
     with local_scheduler(tmp_path) as address:
         command(tmp_path, "campaign", "etcd", "--workload=register", *tiny(), "--scheduler", address)
     (tmp_path / "test_it.py").write_text("def test_it(run_workload):\n    run_workload('register')\n")
     options = [word.replace("-nodes=", "=") for word in tiny("--cluster-")]
     subprocess.run([sys.executable, "-m", "pytest", "--cluster-system=etcd", *options], cwd=tmp_path, check=True)
-    runs = {path.parent.resolve() for path in tmp_path.rglob("exact.json")}
-    assert (len(runs), len(set(map(history, runs)))) == (3, 1)
+    plain, on_dask, in_pytest = sorted({path.parent.resolve() for path in tmp_path.rglob("exact.json")})
+    assert history(plain) == history(on_dask) != history(in_pytest)
 
 
 def test_a_frozen_replay_hands_out_the_nodes(tmp_path):
