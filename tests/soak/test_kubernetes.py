@@ -144,7 +144,7 @@ def test_the_fixture_serves_and_leaves_no_process(tmp_path: Path, killed: bool) 
         assert session.stderr is not None
         assert json.loads(next(line for line in session.stderr if not line.startswith("cluster:"))) == [200, 401]
         servers = descendants(session.pid, parents())
-        assert len(servers) == 2
+        assert len(servers) == 4  # etcd and the API server, each below its supervisor
         if killed:
             session.kill()
         session.communicate()
