@@ -23,7 +23,7 @@ from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.volume import call
 from kingslayer.harness.exact import box, frozen
 from kingslayer.harness.exact.backend import GuestBackend
-from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.machine import AT_WAKE_UP, DISKS_US, Machine
 from kingslayer.harness.places import inside
 from kingslayer.harness.places.sandbox import Job
 from kingslayer.harness.run.store import RunFolder
@@ -33,11 +33,13 @@ BLOCK_BYTES: Final = 4096
 READ_ONLY, MOVE = 1, 8192
 RESEED: Final = 0x5207  # RNDRESEEDCRNG
 PVPANIC: Final = "0x0011"
+SCHEDULER: Final = Path("/sys/kernel/debug/sched")
 
 
 def main() -> None:
     """Import what runs need, wait to be saved and restored, and do one job. The machine ends with this process."""
     _import_all()
+    _make_disks()
     gc.freeze()
     _stand_still()
     with open(BOX, "rb") as file:
@@ -70,6 +72,21 @@ def _import_all() -> None:
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.", lambda name: None):
             with contextlib.suppress(Exception):  # its client library is not installed
                 import_module(module.name)
+
+
+def _make_disks() -> None:
+    """Format a disk for each latency, because that cannot be changed later.
+
+    They need no journal: a node whose power is cut has a file system of its own, in a file on this one.
+    """
+    _mount("config", "/sys/kernel/config", "configfs")
+    small = ["-N", "32768", "-O", "^has_journal,^orphan_file,^metadata_csum,^resize_inode,sparse_super2"]
+    for latency_us in DISKS_US:
+        (disk := Path(f"/sys/kernel/config/nullb/nodes{latency_us}")).mkdir()
+        by_timer = {"irqmode": 2, "completion_nsec": latency_us * 1000}
+        for name, value in {"size": 8192, "blocksize": BLOCK_BYTES, "memory_backed": 1, **by_timer, "power": 1}.items():
+            (disk / name).write_text(str(value))
+        tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,nodiscard", f"/dev/{disk.name}"])
 
 
 def _stand_still() -> None:
@@ -111,17 +128,11 @@ def _become(machine: Machine, seed: int, runs: Path) -> None:
     with open("/dev/urandom", "wb", buffering=0) as random:
         random.write(str(seed).encode())
         fcntl.ioctl(random, RESEED)
-    _mount("debug", "/sys/kernel/debug", "debugfs")
-    Path("/sys/kernel/debug/sched/preempt").write_text(machine.preemption)
-    Path("/sys/kernel/debug/sched/base_slice_ns").write_text(str(machine.slice_us * 1000))
-    _mount("config", "/sys/kernel/config", "configfs")
-    (disk := Path("/sys/kernel/config/nullb/nodes")).mkdir()
-    by_timer = {"irqmode": 2, "completion_nsec": machine.disk_us * 1000}
-    for name, value in {"size": 8192, "blocksize": BLOCK_BYTES, "memory_backed": 1, **by_timer, "power": 1}.items():
-        (disk / name).write_text(str(value))
-    small = ["-N", "32768", "-J", "size=16", "-O", "^metadata_csum,^resize_inode,sparse_super2"]
-    tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard", "/dev/nodes"])
-    _mount("/dev/nodes", str(runs), "ext4", options="noinit_itable")
+    _mount("debug", str(SCHEDULER.parent), "debugfs")
+    (SCHEDULER / "features").write_text(f"{'' if machine.preemption == AT_WAKE_UP else 'NO_'}WAKEUP_PREEMPTION")
+    (SCHEDULER / "base_slice_ns").write_text(str(machine.slice_us * 1000))
+    Path("/proc/self/timerslack_ns").write_text(str(machine.slack_us * 1000))  # all other processes inherit it
+    _mount(f"/dev/nodes{machine.disk_us}", str(runs), "ext4", options="noinit_itable")
 
 
 def _reader() -> Callable[[int], bool]:

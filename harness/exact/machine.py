@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 from random import Random
+from typing import Final
 
 import msgspec
+
+DISKS_US: Final = (20, 200, 1000, 3000)
+AT_WAKE_UP: Final = "at wake-up"
+AFTER_SLICE: Final = "after the slice"
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True):
@@ -13,10 +18,11 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         threads: how many CPUs Go, Java and Tokio believe they have. The guest has one.
         instruction_ns: how long an instruction takes.
-        preemption: the kernel's model of preemption.
+        preemption: whether a thread that wakes up takes the CPU at once, or waits for the end of the time slice.
         slice_us: how long a thread runs before another one gets its turn.
         disk_us: how long the disk takes for a request.
         link_us: how long a packet takes to reach a node.
+        slack_us: how late a timer may fire, so that the kernel can serve several at once.
     """
 
     threads: int
@@ -25,18 +31,20 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     slice_us: int
     disk_us: int
     link_us: int
+    slack_us: int = 50
 
     @classmethod
     def of_seed(cls, seed: int) -> Machine:
-        """Return the machine of a seed."""
+        """Return the machine of a seed. Frequent switches between processes slow QEMU down, so few seeds have them."""
         choice = Random(f"machine {seed}").choice  # noqa: S311 - reproducible, not secret
         return cls(
             threads=choice((1, 2, 4, 4, 8)),
             instruction_ns=choice((1, 1, 1, 2)),
-            preemption=choice(("none", "voluntary", "full")),
+            preemption=choice((AFTER_SLICE, AFTER_SLICE, AT_WAKE_UP)),
             slice_us=choice((100, 750, 3000)),
-            disk_us=choice((20, 200, 1000, 3000)),
-            link_us=choice((0, 100, 500, 2000)),
+            disk_us=choice(DISKS_US),
+            link_us=choice((0, 0, 500, 2000)),
+            slack_us=choice((50, 1000, 1000, 1000)),
         )
 
     def environment(self) -> dict[str, str]:
@@ -47,5 +55,6 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     def __str__(self) -> str:
         return (
             f"threads {self.threads}, {1000 // self.instruction_ns} MIPS, preemption {self.preemption}, "
-            f"time slice {self.slice_us} µs, disk {self.disk_us} µs, links {self.link_us} µs"
+            f"time slice {self.slice_us} µs, disk {self.disk_us} µs, links {self.link_us} µs, "
+            f"timer slack {self.slack_us} µs"
         )

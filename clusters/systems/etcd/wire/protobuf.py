@@ -75,6 +75,8 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Return the varint at `at` and the place after it."""
+    if at < len(data) and data[at] < 0x80:  # most have one byte
+        return data[at], at + 1
     value = shift = 0
     for place in range(at, min(at + _VARINT_BYTES_MAX, len(data))):
         byte = data[place]
