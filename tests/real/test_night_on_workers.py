@@ -32,7 +32,7 @@ def night_with_kill(folder: Path, running: Fleet, victim: int) -> tuple[int, str
         said = ""
         for line in night.stderr:
             said += line
-            if line.startswith("3  "):
+            if line.startswith("3/7 "):
                 running.kill(victim)
     return night.returncode, said
 
