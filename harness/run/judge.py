@@ -86,13 +86,14 @@ def judge(
     Returns:
         The verdict with all that is stored in verdict.json.
     """
+    end = _end(history)
+    early = _early(end, is_stopped=interrupted) if of_run else ()
     start = time.perf_counter()
     verdict, is_complete = _check_all(checkers, history, warn, store)
     interrupted |= not is_complete
     check_s = time.perf_counter() - start
     if (took_s := parse_s + check_s) > SLOW_S and not COMPILED:
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
-    end = _end(history)
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = _problems(history, end, errors)
     problems += _all_missed(history) if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED else []
@@ -116,7 +117,7 @@ def judge(
         seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
         seed=seed,
         store=None if store is None else str(store),
-        reasons=(*verdict.reasons, *remarks, *(_early(end) if of_run else ()), *_notes(history, end)),
+        reasons=(*verdict.reasons, *remarks, *early, *_notes(history, end)),
         interrupted=interrupted,
     ).with_problems(problems)
 
@@ -201,11 +202,11 @@ def _failure(end: Op | None) -> list[Problem]:
     return [Problem(cause, end.error or "the run failed")]
 
 
-def _early(end: Op | None) -> list[str]:
+def _early(end: Op | None, *, is_stopped: bool) -> list[str]:
     """Return a remark if something other than a failure ended the run early."""
-    if end is None:
+    if end is None and not is_stopped:
         return ["the history was cut off: the harness was killed, or could not write to the disk"]
-    return ["the run was stopped early"] if end.type == "info" else []
+    return ["the run was stopped early"] if end is None or end.type == "info" else []
 
 
 def _unverified(history: History) -> list[Problem]:
