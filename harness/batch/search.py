@@ -96,7 +96,7 @@ def _worst(
         KeyboardInterrupt: a signal came.
     """
     configs = (replace(first, seed=first.seed + number) for number in range(seeds))
-    undecided = None
+    undecided, tell_every = None, 1 if first.exact else TELL_EVERY
 
     def progress() -> str:
         return f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}"
@@ -111,7 +111,7 @@ def _worst(
                     return outcome.config, outcome.summary
                 if outcome.summary.verdict != "valid" and undecided is None:
                     undecided = outcome.config, outcome.summary
-                if found.total() % TELL_EVERY == 0:
+                if found.total() % tell_every == 0:
                     tell(progress())
         except GaveUp:
             tell(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
@@ -120,6 +120,6 @@ def _worst(
             raise KeyboardInterrupt
     if not found:
         raise UsageError("the time budget ran out before the first run", "give more time with --for")
-    if found.total() % TELL_EVERY:
+    if found.total() % tell_every:
         tell(progress())
     return undecided
