@@ -2,21 +2,24 @@
 
     python -m benchmarks.exact
 
-The figures are CPU seconds of kingslayer and QEMU together, because those depend less on the load than real time.
+The figures are CPU seconds of kingslayer and QEMU together, because those depend less on the load than real time. Every
+round executes the same instructions, so what one takes longer than the fastest is noise of the machine.
 """
 
 from __future__ import annotations
 
 import os
+import statistics
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-TINY = {"seconds": 2}
+TINY = {"seconds": 2, "rounds": 1}
 REAL = True
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))
 RATE = 120
+SEED = 2
 
 
 def cpu_s(pid: int | str) -> float:
@@ -26,9 +29,9 @@ def cpu_s(pid: int | str) -> float:
     return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK") + sum(map(cpu_s, children))
 
 
-def main(seconds: int = 6) -> None:
-    """Print the cost up to the first operation, and that of a virtual second."""
-    words = ["run", "etcd", "--exact", "--seed=2", "--nemesis=none", f"--rate={RATE}", f"--time-limit={seconds + 0.5}"]
+def measure(seconds: int, seed: int) -> tuple[float, float]:
+    """Do one run, and return the cost up to the first operation, and that of a virtual second."""
+    words = f"run etcd --exact --seed={seed} --nemesis=none --rate={RATE} --time-limit={seconds + 0.5}".split()
     marks = []
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -40,8 +43,14 @@ def main(seconds: int = 6) -> None:
                 marks.append(cpu_s(run.pid))
     if run.returncode:
         raise SystemExit(f"the run ended with {run.returncode}")
-    print(f"to the first operation: {marks[0]:.1f} s")
-    print(f"a virtual second at {RATE} operations a second: {(marks[-1] - marks[0]) / seconds:.1f} s")
+    return marks[0], (marks[-1] - marks[0]) / seconds
+
+
+def main(seconds: int = 12, rounds: int = 5, seed: int = SEED) -> None:
+    """Print the median of each cost, with the fastest and the slowest round."""
+    names = ("to the first operation", f"a virtual second at {RATE} operations a second")
+    for name, costs in zip(names, zip(*(measure(seconds, seed) for _ in range(rounds)), strict=True), strict=True):
+        print(f"{name}: {statistics.median(costs):.1f} s ({min(costs):.1f} to {max(costs):.1f})")
 
 
 if __name__ == "__main__":
