@@ -65,6 +65,28 @@ DESCRIPTION = """
 server = {{ start = "python3 server.py {{ip}} {library}", ready = "GET /ready", files = {files} }}
 client = {{ port = 7000, register = {{ read = "GET /{{key}}", write = "GET /{{key}}/{{value}}" }} }}
 """
+NIGHT = """[[runs]]
+systems = ["systems:InGuest"]
+workloads = ["register"]
+exact = true
+nodes = 1
+time_limit = 2
+rate = 30
+"""
+SYSTEMS = """
+import os, signal
+from kingslayer.clusters.systems.etcd.system import Etcd
+
+class InGuest(Etcd):
+    async def boot(self, nodes):
+        assert os.uname().nodename == "guest"
+        await super().boot(nodes)
+
+class Hanging(Etcd):
+    async def boot(self, nodes):
+        os.kill(os.getpid(), signal.SIGSTOP)
+"""
+IMPATIENT = "from kingslayer.harness.exact import emulator; emulator.SILENT_CPU_S = 30"
 
 
 def command(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -117,6 +139,22 @@ def test_a_campaign_on_dask_and_pytest_do_exact_runs(tmp_path):
     subprocess.run([sys.executable, "-m", "pytest", "--cluster-system=etcd", *options], cwd=tmp_path, check=True)
     plain, on_dask, in_pytest = sorted({path.parent.resolve() for path in tmp_path.rglob("exact.json")})
     assert history(plain) == history(on_dask) != history(in_pytest)
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ("run systems:InGuest --seeds 2", "1 of 2 seeds: 1 valid"),
+        ("hunt systems:InGuest --workload register --for 5s --jobs 1", ": 1 valid."),
+        ("campaign night.toml", ": 1 valid."),
+    ],
+)
+def test_commands_of_many_runs_do_exact_ones(tmp_path, words, told):
+    """Their system boots nowhere else."""
+    (tmp_path / "night.toml").write_text(NIGHT)
+    (tmp_path / "systems.py").write_text(SYSTEMS)
+    done = command(tmp_path, *words.split(), *([] if "night" in words else tiny()))
+    assert told in done.stdout + done.stderr
 
 
 def test_a_frozen_replay_hands_out_the_nodes(tmp_path):
@@ -180,6 +218,12 @@ def test_a_server_that_needs_more_than_the_guest_has_is_not_accused(tmp_path, ha
     assert (done.returncode, "emulated" in done.stdout) == (code, bool(code)), done.stdout + done.stderr
 
 
+def emulator_of(process: subprocess.Popen[str]) -> str:
+    """Return the process id of a run's QEMU."""
+    (qemu,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+    return qemu
+
+
 def has_ended(pid: str) -> bool:
     """Return whether a process is gone, or is a zombie."""
     try:
@@ -194,8 +238,32 @@ def test_a_signal_leaves_no_emulator(tmp_path, number):
     argv = [COMMAND, "run", "etcd", *SHORT]
     with subprocess.Popen(argv, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         assert any(line.startswith("booting etcd") for line in process.stderr)
-        (qemu,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+        qemu = emulator_of(process)
         process.send_signal(number)
         process.communicate()
     assert process.returncode == (130 if number == signal.SIGINT else -number)
     until_now(lambda: has_ended(qemu), "QEMU has ended")
+
+
+def test_ctrl_c_checks_the_history_so_far(tmp_path):
+    """The verdict says that the run was stopped, and the replay has the same beginning."""
+    argv = [COMMAND, "run", "etcd", *tiny(), "--time-limit=100"]
+    with subprocess.Popen(argv, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
+        assert any(line.lstrip().startswith("2.0 s") for line in process.stderr)
+        process.send_signal(signal.SIGINT)
+        process.communicate()
+    assert "the run was stopped early" in json.loads((tmp_path / "store/latest/verdict.json").read_text())["reasons"]
+    assert "identical" in command(tmp_path, "replay", "store/latest", "--until=1").stdout
+
+
+def test_a_guest_that_hangs_is_ended(tmp_path):
+    """That is an error of one line, and no verdict."""
+    command(tmp_path, "run", "etcd", *tiny())  # the first boot is silent for longer than this test's limit
+    (folder := tmp_path / "project").mkdir()
+    (folder / "systems.py").write_text(SYSTEMS + IMPATIENT)
+    argv = [COMMAND, "run", "systems:Hanging", *tiny()]
+    with subprocess.Popen(argv, cwd=folder, stderr=subprocess.PIPE, text=True) as process:
+        assert any(line.startswith("booting systems") for line in process.stderr)
+        qemu = emulator_of(process)
+        said = process.stderr.read()
+    assert (process.returncode, "stopped responding" in said, has_ended(qemu)) == (4, True, True), said
