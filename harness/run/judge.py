@@ -86,9 +86,8 @@ def judge(
     Returns:
         The verdict with all that is stored in verdict.json.
     """
-    end = _end(history)
+    end, start = _end(history), time.perf_counter()
     early = _early(end, is_stopped=interrupted) if of_run else ()
-    start = time.perf_counter()
     verdict, is_complete = _check_all(checkers, history, warn, store)
     interrupted |= not is_complete
     check_s = time.perf_counter() - start
