@@ -1,6 +1,10 @@
 """One QEMU process with a guest. It ends with this thread, and its files have no names, so `kill -9` leaves nothing.
 
-A guest boots once, up to the instruction at which it asks for its job, and is saved there. Every run restores it.
+A guest boots once, and is saved in the sleep before it reads its job. Every run restores it.
+
+When a guest stops, QEMU may or may not skip ahead to the next timer: two of its threads race. That makes no difference
+only if the CPU is idle, because the skip then follows anyway. So a watchdog stops the sleeping guest. It boots with the
+slowest CPU: a faster one sets QEMU's clock back, and the same skip hides that from the guest.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.clusters.packages.fetch import find, progress
 from kingslayer.harness.exact import images, tools
 from kingslayer.harness.exact.images import SLOT_BYTES, Name
+from kingslayer.harness.exact.machine import INSTRUCTIONS_NS
 
 MEMORY_MB: Final = 3072
 FREE_MB_MIN: Final = 1500
@@ -49,7 +54,8 @@ _OPTIONS: Final = (
     "-machine", "pc-i440fx-10.0,nvdimm=on,memory-backend=ram", "-accel", "tcg,tb-size=512",
     "-cpu", "qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt,+aes,+pclmulqdq,+rdrand,+rdtscp", "-smp", "1",
     "-m", f"{MEMORY_MB},slots=5,maxmem=32G", "-rtc", "base=2026-01-01T00:00:00,clock=vm", "-seed", "1",
-    "-device", "pvpanic-pci", "-action", "panic=pause", "-append", _KERNEL_LINE,
+    "-device", "pvpanic-pci", "-device", "i6300esb", "-action", "panic=pause,watchdog=pause",
+    "-append", _KERNEL_LINE,
 )  # fmt: skip
 
 
@@ -106,7 +112,7 @@ class Guest:
     """
 
     def __init__(
-        self, stack: contextlib.ExitStack, parts: Base, memory: Path, state: IO[bytes], instruction_ns: int = 1
+        self, stack: contextlib.ExitStack, parts: Base, memory: Path, state: IO[bytes], instruction_ns: int
     ) -> None:
         self.box, self._console, self._errors, kernel, initramfs = (_unnamed(stack) for _ in range(5))
         self.box.truncate(SLOT_BYTES)
@@ -244,7 +250,7 @@ def _boot(parts: Base, memory: Path, state: Path) -> None:
             [*tools.command("qemu-img"), "create", "-q", "-f", "qcow2", state, "1M"],
             "the emulated machine's state file",
         )
-        guest = Guest(stack, parts, memory, stack.enter_context(state.open("r+b")))
+        guest = Guest(stack, parts, memory, stack.enter_context(state.open("r+b")), max(INSTRUCTIONS_NS))
         guest.ask("cont")
         while guest.is_running():
             guest.check()

@@ -9,6 +9,7 @@ import mmap
 import os
 import pkgutil
 import signal
+import struct
 import tempfile
 import time
 from collections.abc import Callable
@@ -33,6 +34,8 @@ BLOCK_BYTES: Final = 4096
 READ_ONLY, MOVE = 1, 8192
 RESEED: Final = 0x5207  # RNDRESEEDCRNG
 PVPANIC: Final = "0x0011"
+SET_TIMEOUT: Final = 0xC004_5706  # WDIOC_SETTIMEOUT
+WATCHDOG_S: Final = 2
 SCHEDULER: Final = Path("/sys/kernel/debug/sched")
 
 
@@ -41,7 +44,7 @@ def main() -> None:
     _import_all()
     _make_disks()
     gc.freeze()
-    _stand_still()
+    _sleep_until_restored()
     with open(BOX, "rb") as file:
         file.seek(box.JOB_AT)
         job = msgspec.json.decode(file.readline(), type=Job)
@@ -89,8 +92,16 @@ def _make_disks() -> None:
         tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,nodiscard", f"/dev/{disk.name}"])
 
 
+def _sleep_until_restored() -> None:
+    """Let the watchdog stop the machine while it is idle. emulator.py says why."""
+    with open("/dev/watchdog", "r+b", buffering=0) as watchdog:
+        fcntl.ioctl(watchdog, SET_TIMEOUT, struct.pack("i", WATCHDOG_S))
+        time.sleep(WATCHDOG_S + 0.5)
+        watchdog.write(b"V")  # lets the close disarm it
+
+
 def _stand_still() -> None:
-    """Stop the machine at this instruction, until the host lets it go on."""
+    """Stop the machine until the host lets it go on. The clock may skip, so do not call this before a history ends."""
     device = next(path for path in Path("/sys/bus/pci/devices").iterdir() if PVPANIC in (path / "device").read_text())
     with (device / "resource0").open("r+b") as file, mmap.mmap(file.fileno(), 2) as register:
         register[0] = 1

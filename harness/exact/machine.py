@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+INSTRUCTIONS_NS: Final = (1, 1, 1, 2)
 DISKS_US: Final = (20, 200, 1000, 3000)
 AT_WAKE_UP: Final = "at wake-up"
 AFTER_SLICE: Final = "after the slice"
@@ -39,7 +40,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
         choice = Random(f"machine {seed}").choice  # noqa: S311 - reproducible, not secret
         return cls(
             threads=choice((1, 2, 4, 4, 8)),
-            instruction_ns=choice((1, 1, 1, 2)),
+            instruction_ns=choice(INSTRUCTIONS_NS),
             preemption=choice((AFTER_SLICE, AFTER_SLICE, AT_WAKE_UP)),
             slice_us=choice((100, 750, 3000)),
             disk_us=choice(DISKS_US),

@@ -34,7 +34,7 @@ DISTRIBUTIONS: Final = (
 """What the guest's kingslayer may import, as far as it is installed here."""
 MODULES: Final = (
     "nfit", "nd_pmem", "erofs", "overlay", "loop", "null_blk", "bridge", "veth", "sch_netem", "nft_compat", "xt_tcpudp",
-    "xt_statistic", "xt_mark", "xt_NFQUEUE", "nfnetlink_queue", "tcp_diag",
+    "xt_statistic", "xt_mark", "xt_NFQUEUE", "nfnetlink_queue", "tcp_diag", "i6300esb",
 )  # fmt: skip
 _NEEDLESS: Final = re.compile(
     r"tests?|idlelib|tkinter|turtledemo|ensurepip|lib2to3|pydoc_data|config-3.*|(site|dist)-packages|_tkinter.*"
