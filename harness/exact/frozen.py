@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import resource
+import shutil
 import signal
 import tarfile
+import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +28,14 @@ FOLDER: Final = "frozen"
 DUMP_S: Final = 3.0
 """How long a server gets to print its stacks, or to write its core file."""
 CORE_BYTES: Final = 512 << 20
+ELF_TYPE_AT, ELF_MOVABLE = 16, b"\3\0"  # ET_DYN
 
 
 def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
     """Send the run's folder, with a folder frozen/NODE for each node.
 
-    That has files.tar, threads.txt, and what SIGQUIT brings: stacks.txt of Go and Java, or else a core file.
+    That has files.tar, threads.txt, and what SIGQUIT brings: stacks.txt of Go and Java, or else a core file
+    with all that gdb needs.
     """
     time.sleep(0.05)  # until every thread has taken its SIGSTOP
     Path("/proc/sys/kernel/core_pattern").write_text("/tmp/core.%P")  # noqa: S108
@@ -75,14 +80,16 @@ def _threads(pid: int) -> str:
     """Return a process's command line, and the name and the system call of each of its threads."""
     process = Path("/proc", str(pid))
     lines = [(process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")]
-    lines.append("  thread name: number of its system call, arguments, stack pointer, program counter")
+    lines.append("  thread, name: number of its system call, arguments, stack pointer, program counter")
     for task in sorted((process / "task").iterdir(), key=lambda path: int(path.name)):
         name, call = ((task / each).read_text(errors="replace").strip() for each in ("comm", "syscall"))
-        lines.append(f"  {task.name} {name}: {call}")
+        number = (task / "status").read_bytes().partition(b"NSpid:")[2].splitlines()[0].split()[-1]  # as on its node
+        lines.append(f"  {int(number)} {name}: {call}")
     return "\n".join(lines) + "\n"
 
 
 def _quit(pid: int, out: Path) -> None:
+    programs = _programs(pid)
     with open(f"/proc/{pid}/fd/2", "rb") as log:
         log.seek(0, os.SEEK_END)
         resource.prlimit(pid, resource.RLIMIT_CORE, (CORE_BYTES, CORE_BYTES))
@@ -95,4 +102,25 @@ def _quit(pid: int, out: Path) -> None:
             with (out / "stacks.txt").open("ab") as file:
                 file.write(printed)
     if (core := Path(f"/tmp/core.{pid}")).exists():  # noqa: S108
-        tool(["tar", "--create", "--sparse", f"--file={out / core.name}.tar", "-C", str(core.parent), core.name])
+        _pack(core, programs, out)
+
+
+def _programs(pid: int) -> dict[str, int]:
+    """Return the path of each executable and library of a process, and the address at which it begins."""
+    rows = [line.split(maxsplit=5) for line in os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).splitlines()]
+    code = {row[-1] for row in rows if "x" in row[1] and os.path.isfile(row[-1])}
+    return {row[-1]: int(row[0].partition("-")[0], 16) for row in reversed(rows) if row[-1] in code}
+
+
+def _pack(core: Path, programs: Mapping[str, int], out: Path) -> None:
+    """Archive a core file, its programs, and a script for gdb, which would not find a server that ld.so has started."""
+    (folder := Path(tempfile.mkdtemp()) / core.name).mkdir()
+    core.rename(folder / "core")
+    script = ["core-file core"]
+    for path, address in programs.items():
+        copy = shutil.copyfile(path, folder / re.sub(r"[^\w.+-]", "_", Path(path).name, flags=re.ASCII))
+        with copy.open("rb") as file:
+            is_movable = file.read(len(ELF_MOVABLE) + ELF_TYPE_AT).endswith(ELF_MOVABLE)
+        script.append(f"add-symbol-file ./{copy.name} -o {address if is_movable else 0:#x}")
+    (folder / "load.gdb").write_text("\n".join(script) + "\n")
+    tool(["tar", "--create", "--sparse", f"--file={out / core.name}.tar", "-C", str(folder.parent), folder.name])
