@@ -12,7 +12,6 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import in_range
 from kingslayer.text import progress
-from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -85,6 +84,7 @@ def shrink(
 def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: int, scheduler: str) -> int:
     from kingslayer.harness.batch.place import Place
     from kingslayer.harness.exact import search
+    from kingslayer.harness.exact.choice import replay_command
 
     place = Place(jobs if options.is_typed("jobs") else 0, scheduler)
     with progress.shown(seconds):
@@ -92,7 +92,7 @@ def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: in
     if found is None:
         say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")
         return 3
-    say(f"exact run: {command_line(['kingslayer', 'replay', str(found)])}")
+    say(f"exact run: {replay_command(found)}")
     return 0
 
 

@@ -72,10 +72,14 @@ class Console(logging.Handler):
 
     def verdict(self, found: Result) -> None:
         """Print the result."""
+        from kingslayer.harness.exact.choice import replay_command
+
         if self._as_json:
             json_result(found.summary)
         else:
-            result(found.summary, found.history, command=found.record.config.command())
+            config = found.record.config
+            command = replay_command(found.folder.path) if config.exact else config.command()
+            result(found.summary, found.history, command=command)
 
 
 def warn(text: str) -> None:

@@ -7,14 +7,17 @@ from pathlib import Path
 import click
 
 from kingslayer.harness.cli import options, output
+from kingslayer.harness.run.observer import Result
 from kingslayer.options.click_types import NumberRange
 from kingslayer.text.printable import one_line
 from kingslayer.text.terminal import say
 
 
-class _Unjudged(output.Console):
-    def verdict(self, found: object) -> None:
-        """Print nothing: the history of a frozen run is cut off."""
+class _Console(output.Console):
+    def verdict(self, found: Result) -> None:
+        """Print nothing for a replay that was frozen or stopped: its beginning may be valid, and its end not."""
+        if not found.summary.interrupted:
+            super().verdict(found)
 
 
 @click.command("replay")
@@ -38,10 +41,9 @@ def replay(path: Path, until: float | None, store: Path) -> int:
     from kingslayer.harness.batch.scratch import scratch_folder
     from kingslayer.harness.exact import export, frozen, replay
 
-    console = output.Console() if until is None else _Unjudged()
     with scratch_folder() as scratch:
         stored = export.unpack(path, Path(scratch.path)) if path.is_file() else replay.read(path)
-    result, comparison = replay.replay(stored, store, console, until)
+    result, comparison = replay.replay(stored, store, _Console(), until)
     say(comparison, bold=True)
     if until is None:
         return result.summary.exit_code

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import System
 from kingslayer.harness.places.sandbox import Sandbox
 from kingslayer.options.config import RunConfig
+from kingslayer.text.quoting import command_line
 
 
 def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
@@ -33,6 +36,11 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
     from kingslayer.harness.exact.place import Exact
 
     return Exact(Machine.of_seed(config.seed))
+
+
+def replay_command(run: str | Path) -> str:
+    """Return the command that repeats the exact run in a folder. Its options alone might give another history."""
+    return command_line(["kingslayer", "replay", str(run)])
 
 
 def guests_max() -> int:

@@ -64,10 +64,10 @@ def read(path: Path) -> Stored:
         raise UsageError(f"{path} is not the folder of a run", "give a folder such as store/latest")
     if not record.config.exact:
         hint = (
-            f"inject the same faults again with `{record.config.command()}`; that gives a new run "
-            "with a different history"
+            "search for its anomaly in an exact run with `kingslayer shrink RUN --exact`, or inject the same faults "
+            f"again with `{record.config.command()}`"
         )
-        raise UsageError(f"{path} is not an exact run (a run with --exact), so it cannot be replayed", hint)
+        raise UsageError(f"{path} is not an exact run (a run with --exact), so its history cannot be repeated", hint)
     try:
         with folder.open(EXACT) as file, folder.open(HISTORY) as history:
             inputs = decoded(file.read(), Inputs, path / EXACT)
@@ -126,7 +126,8 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
     """
     original = recorded(stored.history)
     if until_s is not None and until_s > (end_s := _last(original).time / 1e9) - box.TICK_S:
-        raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.1f} s", "give an earlier time")
+        hint = f"give at most {(end_s // box.TICK_S - 1) * box.TICK_S:.1f}"
+        raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.2f} s", hint)
     require_images(stored)
     observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
     if others := changed(stored):

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
 from kingslayer.options.config import RunConfig
@@ -114,6 +115,8 @@ def stopped_text(result: Result) -> str:
 def _replay_run(result: Result) -> str:
     """Return the command that replays a run with the same faults."""
     config = result.record.config
+    if config.exact:
+        return replay_command(near(result.folder.path))
     if result.record.schedule.steps:
         config = msgspec.structs.replace(config, schedule=near(result.folder.path / SCHEDULE))
     return config.command()
