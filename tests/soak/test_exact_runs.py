@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import msgspec
 import pytest
 
 from kingslayer.harness.batch import children
+from kingslayer.harness.exact import emulator, replay
 from kingslayer.nemesis.families import FAMILIES
 from tests.real.dask_fleet import local_scheduler
 from tests.real.judged import COMMAND
@@ -60,6 +62,27 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(self.values.get(key, "null").encode())
 
 http.server.HTTPServer((sys.argv[1], 7000), Handler).serve_forever()
+"""
+SERVER_IN_C = r"""
+#include <arpa/inet.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+int main(void) {
+    struct sockaddr_in address = {AF_INET, htons(7000)};
+    int listener = socket(AF_INET, SOCK_STREAM, 0), values[256] = {0};
+    if (bind(listener, (void *)&address, sizeof address) || listen(listener, 9)) return 1;
+    for (;;) {
+        char request[999] = "", text[20] = "null";
+        int client = accept(listener, 0, 0), key = 0, value;
+        read(client, request, sizeof request - 1);
+        if (sscanf(request, "GET /k%d/%d", &key, &value) == 2) values[key] = value + 1;
+        if (values[key]) sprintf(text, "%d", values[key] - 1);
+        dprintf(client, "HTTP/1.0 200 OK\r\nContent-Length: %zu\r\n\r\n%s", strlen(text), text);
+        close(client);
+    }
+}
 """
 DESCRIPTION = """
 server = {{ start = "python3 server.py {{ip}} {library}", ready = "GET /ready", files = {files} }}
@@ -131,7 +154,7 @@ def test_every_family_of_faults_works(tmp_path, families):
 
 def test_a_campaign_on_dask_and_pytest_do_exact_runs(tmp_path):
     """The campaign has the history of the plain run. pytest derives another seed from the test's name."""
-    command(tmp_path, "run", "etcd", *tiny())
+    assert "replay: kingslayer replay store/" in command(tmp_path, "run", "etcd", *tiny()).stdout
     with local_scheduler(tmp_path) as address:
         command(tmp_path, "campaign", "etcd", "--workload=register", *tiny(), "--scheduler", address)
     (tmp_path / "test_it.py").write_text("def test_it(run_workload):\n    run_workload('register')\n")
@@ -165,6 +188,29 @@ def test_a_frozen_replay_hands_out_the_nodes(tmp_path):
         with tarfile.open(frozen / node / "files.tar") as files:
             assert "server.log" in files.getnames()
     assert any("goroutine " in path.read_text() for path in frozen.glob("*/stacks.txt"))
+
+
+@pytest.mark.skipif(not (shutil.which("cc") and shutil.which("gdb")), reason="it needs cc and gdb")
+@pytest.mark.parametrize("flag", ["-pie", "-no-pie", "-static"])
+def test_gdb_reads_the_core_of_a_frozen_server(tmp_path, flag):
+    """The archive has all that it needs for a backtrace."""
+    (tmp_path / "server.c").write_text(SERVER_IN_C)
+    subprocess.run(["cc", "-g", flag, "server.c", "-o", "server"], cwd=tmp_path, check=True)
+    description = DESCRIPTION.format(library="", files=[]).replace("python3 server.py", "./server")
+    (tmp_path / "kingslayer.toml").write_text(description)
+    command(tmp_path, "run", *tiny())
+    command(tmp_path, "replay", "store/latest", "--until", "0.5")
+    (archive,) = tmp_path.glob("store/latest/frozen/n1/core.*.tar")
+    subprocess.run(["tar", "-xf", archive], cwd=tmp_path, check=True)
+    argv = ["gdb", "-batch", "-x", "load.gdb", "-ex", "bt"]
+    assert "in main () at server.c" in subprocess.check_output(argv, cwd=tmp_path / archive.stem, text=True)
+
+
+def test_the_saved_guest_is_idle(tmp_path):
+    """Otherwise a race in QEMU would decide the time at which it goes on, and two caches would give two histories."""
+    command(tmp_path, "run", "etcd", *tiny())
+    with emulator.restored(replay.read(tmp_path / "store/latest").inputs.parts, 1) as guest:
+        assert "HLT=1" in guest.ask("human-monitor-command", **{"command-line": "info registers"})
 
 
 def test_an_export_replays_with_an_empty_cache(tmp_path):
