@@ -69,16 +69,20 @@ SERVER_IN_C = r"""
 #include <string.h>
 #include <unistd.h>
 
+char keys[99][99], values[99][99];
+
 int main(void) {
     struct sockaddr_in address = {AF_INET, htons(7000)};
-    int listener = socket(AF_INET, SOCK_STREAM, 0), values[256] = {0};
+    int listener = socket(AF_INET, SOCK_STREAM, 0);
     if (bind(listener, (void *)&address, sizeof address) || listen(listener, 9)) return 1;
     for (;;) {
-        char request[999] = "", text[20] = "null";
-        int client = accept(listener, 0, 0), key = 0, value;
+        char request[999] = "", key[99] = "", value[99];
+        int client = accept(listener, 0, 0), at = 0;
         read(client, request, sizeof request - 1);
-        if (sscanf(request, "GET /k%d/%d", &key, &value) == 2) values[key] = value + 1;
-        if (values[key]) sprintf(text, "%d", values[key] - 1);
+        int is_write = sscanf(request, "GET /%98[^/ ]/%98s", key, value) == 2;
+        while (*keys[at] && strcmp(keys[at], key)) at++;
+        if (is_write) strcpy(keys[at], key), strcpy(values[at], value);
+        char *text = *values[at] ? values[at] : "null";
         dprintf(client, "HTTP/1.0 200 OK\r\nContent-Length: %zu\r\n\r\n%s", strlen(text), text);
         close(client);
     }
