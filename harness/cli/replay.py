@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from kingslayer.harness.cli import options, output
-from kingslayer.harness.run.observer import Result
 from kingslayer.options.click_types import NumberRange
 from kingslayer.text.printable import one_line
 from kingslayer.text.terminal import say
+
+if TYPE_CHECKING:
+    from kingslayer.harness.run.observer import Result
 
 
 class _Console(output.Console):
