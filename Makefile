@@ -71,7 +71,7 @@ slow: fetch
 	$(PYTEST) $(LOCAL) -m slow
 
 soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
-	$(PYTEST) $(CLUSTERS) --soak --rounds $(or $(ROUNDS),1) --timeout 900 $(TESTS)
+	$(PYTEST) $(CLUSTERS) --soak --rounds $(or $(ROUNDS),1) --timeout 900 --snapshot-warn-unused $(TESTS)
 
 # Earlier names.
 integration: real
