@@ -10,7 +10,7 @@ import gc
 import os
 import signal
 import threading
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -54,6 +54,17 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("soak")
     if SESSION not in os.environ:  # otherwise this is a worker of xdist, or a part of `make test`
         config.pluginmanager.register(SameHost(), "same host")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def inner_sessions_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Give the sessions of pytest that tests start a temporary root of their own.
+
+    A session ends by removing the older folders in its root. In the common root that can take minutes.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.mktemp("in", numbered=False)))
+        yield
 
 
 @pytest.hookimpl(wrapper=True)

@@ -71,6 +71,12 @@ def test_the_run_of_a_failed_test_is_kept(tmp_path: Path) -> None:
     assert str(kept.parent) in done.stdout
 
 
+def test_an_inner_session_removes_no_folders_of_earlier_sessions(tmp_path: Path, tmp_path_factory) -> None:
+    """Its own are below this session's, so that its time does not depend on what the machine ran before."""
+    (tmp_path / "test_it.py").write_text("def test_it(tmp_path): print(tmp_path)")
+    assert f"{tmp_path_factory.getbasetemp()}/" in run_pytest(tmp_path, "-qs").stdout
+
+
 def test_the_soak_counts_bad_luck_and_fails_for_all_else(tmp_path: Path) -> None:
     """Only a missed race or fault and too little evidence are no failure, and each round counts."""
     (tmp_path / "test_it.py").write_text(ENDINGS)
