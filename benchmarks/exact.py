@@ -2,8 +2,8 @@
 
     python -m benchmarks.exact
 
-The figures are CPU seconds of kingslayer and QEMU together, because those depend less on the load than real time. Every
-round executes the same instructions, so what one takes longer than the fastest is noise of the machine.
+The figures are CPU seconds of kingslayer and QEMU together, because those depend less on the load than real time. Each
+round has another seed, because the seed chooses the emulated machine, and some machines cost much more than others.
 """
 
 from __future__ import annotations
@@ -15,11 +15,12 @@ import sys
 import tempfile
 from pathlib import Path
 
+from kingslayer.harness.exact.machine import Machine
+
 TINY = {"seconds": 2, "rounds": 1}
 REAL = True
 COMMAND = str(Path(sys.executable).with_name("kingslayer"))
 RATE = 120
-SEED = 2
 
 
 def cpu_s(pid: int | str) -> float:
@@ -46,10 +47,14 @@ def measure(seconds: int, seed: int) -> tuple[float, float]:
     return marks[0], (marks[-1] - marks[0]) / seconds
 
 
-def main(seconds: int = 12, rounds: int = 5, seed: int = SEED) -> None:
-    """Print the median of each cost, with the fastest and the slowest round."""
+def main(seconds: int = 10, rounds: int = 10) -> None:
+    """Print both costs for the seeds from 1 to `rounds`, and then the median of each, with its range."""
+    found = []
+    for seed in range(1, rounds + 1):
+        found.append(measure(seconds, seed))
+        print(f"seed {seed}: {found[-1][0]:.1f} s and {found[-1][1]:.1f} s; {Machine.of_seed(seed)}", flush=True)
     names = ("to the first operation", f"a virtual second at {RATE} operations a second")
-    for name, costs in zip(names, zip(*(measure(seconds, seed) for _ in range(rounds)), strict=True), strict=True):
+    for name, costs in zip(names, zip(*found, strict=True), strict=True):
         print(f"{name}: {statistics.median(costs):.1f} s ({min(costs):.1f} to {max(costs):.1f})")
 
 

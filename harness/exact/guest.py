@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.clusters import agent, systems
 from kingslayer.clusters.agent.processes import tool
@@ -49,6 +50,7 @@ def main() -> None:
         file.seek(box.JOB_AT)
         job = msgspec.json.decode(file.readline(), type=Job)
     machine, runs = Machine.of_seed(job.config.seed), Path(job.cache, "kingslayer", "runs")
+    job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
     _enter_layers()
     _become(machine, job.config.seed, runs)
     output = os.open(BOX, os.O_WRONLY | os.O_DSYNC)

@@ -24,6 +24,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
         disk_us: how long the disk takes for a request.
         link_us: how long a packet takes to reach a node.
         slack_us: how late a timer may fire, so that the kernel can serve several at once.
+        burst_ms: the clients start the operations of each period of this length together; 0: one by one. At the
+            guest's low rate, that is what makes operations overlap. QEMU also does a burst with fewer switches.
     """
 
     threads: int
@@ -33,6 +35,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     disk_us: int
     link_us: int
     slack_us: int = 50
+    burst_ms: int = 0
 
     @classmethod
     def of_seed(cls, seed: int) -> Machine:
@@ -46,6 +49,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
             disk_us=choice(DISKS_US),
             link_us=choice((0, 0, 500, 2000)),
             slack_us=choice((50, 1000, 1000, 1000)),
+            burst_ms=choice((0, 50, 100, 100)),
         )
 
     def environment(self) -> dict[str, str]:
@@ -57,5 +61,6 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
         return (
             f"threads {self.threads}, {1000 // self.instruction_ns} MIPS, preemption {self.preemption}, "
             f"time slice {self.slice_us} µs, disk {self.disk_us} µs, links {self.link_us} µs, "
-            f"timer slack {self.slack_us} µs"
+            f"timer slack {self.slack_us} µs, "
+            + (f"operations in bursts every {self.burst_ms} ms" if self.burst_ms else "operations one by one")
         )

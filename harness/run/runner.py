@@ -114,7 +114,8 @@ class Subject(ABC):
 
 def paced(config: RunConfig, generator: Generator) -> Generator:
     """Return a generator with the rate and the time limit of a run."""
-    return time_limit(config.time_limit_s, stagger(1 / config.rate, generator) if config.rate else generator)
+    staggered = stagger(1 / config.rate, generator, config.burst_s) if config.rate else generator
+    return time_limit(config.time_limit_s, staggered)
 
 
 @dataclass

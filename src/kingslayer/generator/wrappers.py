@@ -73,22 +73,26 @@ class _TimeLimit(_Wrapper):
 class stagger(Generator):  # noqa: N801
     """The calls of `inner` at a limited rate: all workers together make one call each `interval_s` on average.
 
-    The time between two calls is random, from 0 to twice the interval.
+    The time between two calls is random, from 0 to twice the interval. With `burst_s`, time is cut into periods of that
+    length, and the calls of a period all start at its beginning, as far as there are free workers. The rate stays the
+    same, but far more calls overlap.
     """
 
     interval_s: float
     inner: Generator
+    burst_s: float = 0.0
 
     def start(self, random: Random) -> Source:
-        return _Stagger(self.interval_s, self.inner.start(fork(random)), random)
+        return _Stagger(self.interval_s, self.burst_s, self.inner.start(fork(random)), random)
 
 
 class _Stagger(_Wrapper):
     """Gives every worker that asks a time slot of its own, so that each slot wakes only one worker."""
 
-    def __init__(self, interval_s: float, inner: Source, random: Random) -> None:
+    def __init__(self, interval_s: float, burst_s: float, inner: Source, random: Random) -> None:
         super().__init__(inner)
         self._spread_ns = 2 * interval_s * SECOND_NS
+        self._period_ns = max(1, int(burst_s * SECOND_NS))
         self._random = random
         self._free_ns = -1
         self._slots: dict[int, int] = {}
@@ -100,6 +104,7 @@ class _Stagger(_Wrapper):
             # Drop the slots in the past: after a stall, they would all come at once.
             slot_ns = max(self._free_ns, now_ns)
             self._free_ns = slot_ns + int(self._random.random() * self._spread_ns)
+            slot_ns -= slot_ns % self._period_ns
         if slot_ns <= now_ns:
             return self._inner.next(context)
         self._slots[context.worker] = slot_ns

@@ -35,6 +35,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         subject: the kind of thing that is tested: cluster, library, jobs or maelstrom. Only a cluster has a backend.
         subject_options: the values of the options that another subject than a cluster declares.
         replay: the command line of a run of such a subject.
+        burst_s: the clients start the operations of each period of this length together; see generator.stagger.
     """
 
     system: str
@@ -197,6 +198,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     subject: str = CLUSTER
     subject_options: dict[str, Any] = {}
     replay: str = ""
+    burst_s: float = 0.0
 
     def __post_init__(self) -> None:
         """Refuse times and rates that are negative or without end. Split faults that are given as one text.

@@ -143,6 +143,15 @@ def test_stagger_keeps_the_mean_rate(count: int, duration_ms: float) -> None:
     assert max(gaps) <= 4 * MS + duration_ms * MS
 
 
+@pytest.mark.parametrize("count", [1, 5, 50])
+def test_bursts_keep_the_mean_rate(count: int) -> None:
+    """That holds with fewer workers than a burst has operations, too. With enough workers, all start together."""
+    world = World(clients=count, seed=count, duration_ms=1)
+    starts = [done.invoke_ns for done in world.run(limit(4000, stagger(0.01, numbered("c"), burst_s=0.1)))]
+    assert (starts[-1] - starts[0]) / len(starts) == pytest.approx(10 * MS, rel=0.05)
+    assert max(start % (100 * MS) for start in starts) <= (0 if count == 50 else 40 * MS)
+
+
 def test_stagger_does_not_catch_up_in_a_burst() -> None:
     """After a stall the rate is as before: what was missed is lost."""
     source = stagger(0.01, numbered("c")).start(Random(1))
