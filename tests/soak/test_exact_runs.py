@@ -156,6 +156,16 @@ def test_every_family_of_faults_works(tmp_path, families):
     assert {fault["kind"] for fault in faults if fault["verified"]} == set(families.split(","))
 
 
+@pytest.mark.parametrize(("seed", "has_bursts"), [(7, True), (9, False)])
+def test_the_seed_chooses_whether_operations_come_in_bursts(tmp_path, seed, has_bursts):
+    """With bursts, nearly all operations start early in a period of 100 ms."""
+    command(tmp_path, "run", "etcd", *tiny(), "--concurrency=10", "--time-limit=2", f"--seed={seed}")
+    events = map(json.loads, history(tmp_path / "store/latest").splitlines())
+    starts = [each["time"] for each in events if each["type"] == "invoke" and isinstance(each["process"], int)]
+    early = [start for start in starts if start % 100_000_000 < 20_000_000]
+    assert (len(early) > 0.8 * len(starts)) == has_bursts
+
+
 def test_a_campaign_on_dask_and_pytest_do_exact_runs(tmp_path):
     """The campaign has the history of the plain run. pytest derives another seed from the test's name."""
     assert "replay: kingslayer replay store/" in command(tmp_path, "run", "etcd", *tiny()).stdout
@@ -226,7 +236,8 @@ def test_an_export_replays_with_an_empty_cache(tmp_path):
 @pytest.fixture
 def cpu(record_property):
     """Print the model of this CPU with the rates, for the manual's list of what was compared."""
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())[1]
+    facts = dict(re.findall(r"(?m)^(.+?)\s*: (.*)", Path("/proc/cpuinfo").read_text()))
+    model = f"{facts['model name']} (family {facts['cpu family']}, model {facts['model']})"  # a VM's name is vague
     record_property(NOTE, f"on {model}")
     return model
 
