@@ -3,26 +3,41 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.nemesis.families.admin import ACTIONS
+from tests.attacks.known_bugs.rows import read_rows
 from tests.real.judged import judged, scheduled, verified
 from tests.soak.test_etcd_disks import NODES
 
 pytestmark = pytest.mark.netns
 
 
-def run(folder: Path, words: str, kind: str, *params: dict[str, Any]) -> list[Any]:
-    """Do a run with a fault every second, and return the evidence of the injections and the heals."""
+def shows(stored: RunFolder, bug: str) -> bool:
+    """Return whether a run has an anomaly with the signature of a published bug."""
+    (row,) = (row for row in read_rows() if row.name == bug)
+    summary = replace(stored.summary(), store=str(stored.path))
+    return row.fits.are_in(SimpleNamespace(config=stored.record().config, summary=summary))
+
+
+def run(folder: Path, words: str, kind: str, *params: dict[str, Any], bug: str = "") -> list[Any]:
+    """Do a run with a fault every second, and return the evidence of the injections and the heals.
+
+    The run is valid, unless it shows `bug`, which is the name of a published one.
+    """
     steps = [{"kind": kind, "start_s": at, "stop_s": at + 0.3, "params": each} for at, each in enumerate(params, 2)]
     words += " --nodes 3 --backend netns --rate 100 --seed 1 --option settings=random"
     faults = scheduled(folder, *steps)
-    _, said = judged(folder, *words.split(), *faults, limit_s=len(steps) + 2, shows=verified(len(steps)))
+    argv, verdicts = [*words.split(), *faults], ("valid", "invalid") if bug else ("valid",)
+    _, said = judged(folder, *argv, limit_s=len(steps) + 2, verdicts=verdicts, shows=verified(len(steps)))
     assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
     stored = RunFolder(folder / said["store"])
+    assert said["verdict"] == "valid" or shows(stored, bug), said
     record = stored.record()
     assert record
     assert record.settings
@@ -78,5 +93,6 @@ def test_a_node_of_nats_is_replaced_twice(tmp_path: Path, kind: str, params: dic
 def test_nodes_go_back_only_between_patch_releases(tmp_path: Path, system: str, new: str, last: str) -> None:
     """Each server names its version after the heal."""
     clients = 1 if system.startswith("nats") else 6  # several would show the known anomalies of NATS
-    evidence = run(tmp_path, f"{system} --concurrency {clients}", "upgrade", *[{"order": NODES}] * 4)
+    bug = "zookeeper-4925" if "3.9.3" in (system.partition(":")[2], new) else ""  # restarts in a row can lose data
+    evidence = run(tmp_path, f"{system} --concurrency {clients}", "upgrade", *[{"order": NODES}] * 4, bug=bug)
     assert [each["version"] for each in evidence[1::2]] == [new, new, new, last]
