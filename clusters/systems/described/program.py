@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import types
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import closing, suppress
@@ -27,6 +28,7 @@ NEXT_S: Final = 0.02
 """How long a program may wait for the next items of a stream."""
 LAST_WORDS_S: Final = 0.5
 """How long to wait for the exit code and the error output of a program that has ended."""
+_NO_FILE: Final = re.compile(r"no such file or directory", re.IGNORECASE)
 
 PROTOCOL: Final = (
     "print one JSON line for each request, and everything else to stderr: see docs/reference-client-program.md"
@@ -187,6 +189,8 @@ class _Process(asyncio.SubprocessProtocol):
         how = f"ended with exit code {code}" if code is None or code >= 0 else f"was killed by signal {-code}"
         said = self._stderr.decode(errors="replace").strip()
         hint = 'after an error, the program should answer {"type": "info"} and keep running'
+        if _NO_FILE.search(said):
+            hint = f"with --exact, list the files that the program reads under `files` in [server]; {hint}"
         self._break("closed its stdout" if code is None else how, f"{hint}. Its stderr:\n{said}" if said else hint)
 
 

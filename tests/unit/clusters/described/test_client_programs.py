@@ -146,6 +146,7 @@ def test_a_late_answer_is_not_taken_for_the_next_one(tmp_path):
     ("script", "facts"),
     [
         ("echo 'it broke' >&2; exit 3", ["code 3", "it broke"]),
+        ("LC_ALL=C cat missing.txt", ["missing.txt", "`files`"]),
         ("kill -SEGV $$", ["signal 11"]),
         ("sleep 600 & echo $! >> pids; exit 0", ["code 0"]),
         ("exec >&-; sleep 600", ["closed", "stdout"]),
