@@ -87,8 +87,8 @@ def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: in
     from kingslayer.harness.exact.choice import replay_command
 
     place = Place(jobs if options.is_typed("jobs") else 0, scheduler)
-    with progress.shown(seconds):
-        found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, place=place)
+    output.Console()  # shows what it waits for
+    found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, place=place)
     if found is None:
         say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")
         return 3

@@ -48,14 +48,19 @@ def find(
         UsageError: it is not an invalid run of a cluster, or the guest cannot repeat it.
         HarnessError: it cannot be read, the first runs are all errors, or a signal came.
     """
-    until_s, path = time.monotonic() + (seconds or math.inf), path.resolve()
+    path = path.resolve()
     failure = read_failure(path, kind, tell)
     cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), place)
-    tell(f"searching in the guest: {failure.goal.identity}, after {failure.case}")
+    if not place.scheduler:  # the runs would build the guest, too, but in silence and within the search's time
+        with progress.shown():
+            _build_guest()
+    until_s, jobs = time.monotonic() + (seconds or math.inf), place.jobs or usual_jobs([cases[0][0]])
+    tell(f"searching in the guest: {failure.goal.identity}")
+    tell("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
     progress.begin(f"searching in the guest: {failure.goal.identity}")
     found: list[Path] = []
     turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
-    with place._replace(jobs=place.jobs or usual_jobs([cases[0][0]])).pool(store, tell) as pool:
+    with progress.shown(seconds), place._replace(jobs=jobs).pool(store, tell) as pool:
         for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
             config, summary = outcome.config, outcome.summary
             case = next(case for each, case in cases if replace(each, seed=config.seed) == config)
@@ -88,6 +93,12 @@ def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
     seeds = count(configs[0].seed)
     for size in count(1):
         yield from (replace(config, seed=next(seeds)) for config in configs[:size])
+
+
+def _build_guest() -> None:
+    from kingslayer.harness.exact import place  # it works only on a host that `_possible` accepts
+
+    place.base()
 
 
 def _possible(guesses: Sequence[Case], episodes: RunFolder, place: Place) -> list[tuple[RunConfig, Case]]:
