@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import logging
 import os
 import re
 import shutil
@@ -22,6 +23,8 @@ from kingslayer.harness.run.store import HISTORY, RUN
 FORMAT: Final = "exact"
 FILES: Final = (EXACT, RUN, HISTORY)
 
+_log = logging.getLogger(__name__)
+
 
 def export(path: Path, output: Path | None) -> Path:
     """Write the export of the exact run in a folder, by default into that folder. Return its path.
@@ -31,6 +34,10 @@ def export(path: Path, output: Path | None) -> Path:
     """
     stored = replay.read(path)
     replay.require_images(stored)
+    if own := stored.job.user_files:
+        _log.warning(
+            "the export contains these files and folders of yours, so check them for secrets: %s", ", ".join(own)
+        )
     output = output or path / f"{stored.folder.path.parent.name}.exact.tar.gz"
     partial = output.with_name(f".{output.name}.partial")
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import os
+from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, chdir, suppress
 from itertools import zip_longest
 from pathlib import Path
@@ -38,6 +39,8 @@ PARTS: Final = {
     "servers": "the server's binary",
     "files": "your files",
 }
+OF_RUN: Final = ("servers", "files")
+"""The parts that a run does not share with all others."""
 
 
 class Stored(NamedTuple):
@@ -82,22 +85,24 @@ def require_images(stored: Stored) -> None:
     Raises:
         UsageError: these files differ from those of the run.
     """
-    if _missing(stored):
-        with chdir(stored.job.folder if os.path.isdir(stored.job.folder) else "."):
-            base = place.base()
-            if all(map(os.path.exists, (*stored.job.server_files, *stored.job.user_files))):
-                place.parts_of(stored.job, base)
-    if missing := _missing(stored):
-        hint = "on the machine that did the run, use `kingslayer export RUN --to exact`, and replay the exported file"
+    job = stored.job
+    if _missing(stored, OF_RUN) and all(map(os.path.exists, (*job.server_files, *job.user_files))):
+        with chdir(job.folder if os.path.isdir(job.folder) else "."):
+            run_files.servers(job)
+            run_files.files(job)
+    if _missing(stored, PARTS) and not _missing(stored, OF_RUN):  # this takes minutes, so it comes last
+        place.base()
+    if missing := _missing(stored, OF_RUN) or _missing(stored, PARTS):
         raise UsageError(
             "the run's disk images are not in the cache, and cannot be rebuilt because these parts are missing or "
             f"have changed: {'; '.join(missing)}",
-            hint,
+            "restore these parts as they were in the run, or get a file from `kingslayer export RUN --to exact` on a "
+            "machine that still has the images",
         )
 
 
-def _missing(stored: Stored) -> list[str]:
-    return [what for part, what in PARTS.items() if not images.cached(getattr(stored.inputs.parts, part))]
+def _missing(stored: Stored, parts: Iterable[str]) -> list[str]:
+    return [PARTS[part] for part in parts if not images.cached(getattr(stored.inputs.parts, part))]
 
 
 def changed(stored: Stored) -> list[str]:
@@ -125,6 +130,7 @@ def replay(stored: Stored, store: Path, observer: Observer, until_s: float | Non
         InternalError: the histories differ.
     """
     original = recorded(stored.history)
+    until_s = until_s and round(until_s / box.TICK_S) * box.TICK_S
     if until_s is not None and until_s > (end_s := _last(original).time / 1e9) - box.TICK_S:
         hint = f"give at most {(end_s // box.TICK_S - 1) * box.TICK_S:.1f}"
         raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.2f} s", hint)

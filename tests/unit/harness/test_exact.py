@@ -287,3 +287,28 @@ def test_a_damaged_or_foreign_export_is_refused(damage, tmp_path):
         "lock",
         *msgspec.structs.astuple(original.inputs.parts),
     }
+
+
+def with_user_file(run: Path, file: Path) -> None:
+    """Let a stored run depend on a file of the user."""
+    stored = replay.read(run)
+    job = msgspec.json.encode(msgspec.structs.replace(stored.job, user_files=(str(file),))).decode()
+    stored.folder.write_json(EXACT, msgspec.structs.replace(stored.inputs, job=job))
+
+
+def test_an_export_names_the_files_of_the_user(tmp_path, caplog):
+    """They may have secrets. A run without any gets no warning."""
+    export.export(run := stored_run(tmp_path), None)
+    assert "secrets" not in caplog.text
+    with_user_file(run, tmp_path / "private")
+    export.export(run, None)
+    assert f"secrets: {tmp_path / 'private'}" in caplog.text
+
+
+def test_lost_files_are_told_before_the_guest_is_rebuilt(tmp_path, monkeypatch):
+    """Rebuilding it would take minutes, and could not help."""
+    with_user_file(run := stored_run(tmp_path), tmp_path / "gone")
+    images.clean()
+    monkeypatch.setattr(replay.place, "base", lambda: pytest.fail("the guest is rebuilt"))
+    with pytest.raises(UsageError, match="your files"):
+        replay.require_images(replay.read(run))
