@@ -34,10 +34,9 @@ def export(path: Path, output: Path | None) -> Path:
     """
     stored = replay.read(path)
     replay.require_images(stored)
-    if own := stored.job.user_files:
-        _log.warning(
-            "the export contains these files and folders of yours, so check them for secrets: %s", ", ".join(own)
-        )
+    of_nodes = (name for name in stored.job.server_files if not Path(name).is_relative_to(stored.job.cache))
+    if own := ", ".join(sorted({*stored.job.user_files, *of_nodes})):
+        _log.warning("besides the servers, the export has these files and folders; check them for secrets: %s", own)
     output = output or path / f"{stored.folder.path.parent.name}.exact.tar.gz"
     partial = output.with_name(f".{output.name}.partial")
     try:

@@ -25,7 +25,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
         link_us: how long a packet takes to reach a node.
         slack_us: how late a timer may fire, so that the kernel can serve several at once.
         burst_ms: the clients start the operations of each period of this length together; 0: one by one. At the
-            guest's low rate, that is what makes operations overlap. QEMU also does a burst with fewer switches.
+            guest's low rate, few operations would overlap without bursts. They also need fewer process switches.
     """
 
     threads: int

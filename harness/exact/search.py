@@ -51,7 +51,7 @@ def find(
     path = path.resolve()
     failure = read_failure(path, kind, tell)
     cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), place)
-    if not place.scheduler:  # the runs would build the guest, too, but in silence and within the search's time
+    if not place.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
         with progress.shown():
             _build_guest()
     until_s, jobs = time.monotonic() + (seconds or math.inf), place.jobs or usual_jobs([cases[0][0]])
@@ -96,7 +96,7 @@ def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
 
 
 def _build_guest() -> None:
-    from kingslayer.harness.exact import place  # it works only on a host that `_possible` accepts
+    from kingslayer.harness.exact import place  # needs Linux, which `_possible` has checked by now
 
     place.base()
 

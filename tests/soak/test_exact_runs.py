@@ -194,6 +194,17 @@ def test_commands_of_many_runs_do_exact_ones(tmp_path, words, told):
     assert told in done.stdout + done.stderr
 
 
+def test_shrink_builds_the_guest_and_leaves_an_exact_run(tmp_path):
+    """With an empty cache, it says what it builds, and that takes nothing from the time of the search."""
+    words = "run etcd:3.5.30 --nodes 3 --workload keyspace --option old_reads=in-writes --nemesis none --time-limit 3"
+    assert command(tmp_path, *words.split(), "--seed=1").returncode == 1
+    done = command(tmp_path, "shrink", "store/latest", "--exact", "--for=30s", XDG_CACHE_HOME=str(tmp_path / "empty"))
+    assert done.stderr.index("booting the guest") < done.stderr.index("searching in the guest")
+    assert "exact run: kingslayer replay store/" in done.stdout
+    assert json.loads((tmp_path / "store/latest/verdict.json").read_text())["verdict"] == "invalid"
+    assert (tmp_path / "store/latest/exact.json").exists()
+
+
 def test_a_frozen_replay_hands_out_the_nodes(tmp_path):
     """Each node has its log among its files, and Go has printed the stacks of a server."""
     command(tmp_path, "replay", str(run(tmp_path, "etcd", 1)), "--until", "0.5")

@@ -74,7 +74,7 @@ class stagger(Generator):  # noqa: N801
     """The calls of `inner` at a limited rate: all workers together make one call each `interval_s` on average.
 
     The time between two calls is random, from 0 to twice the interval. With `burst_s`, time is cut into periods of that
-    length, and the calls of a period all start at its beginning, as far as there are free workers. The rate stays the
+    length, and the calls of a period all start at its beginning, or as soon as a worker is free. The rate stays the
     same, but far more calls overlap.
     """
 

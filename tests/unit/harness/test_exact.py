@@ -289,25 +289,32 @@ def test_a_damaged_or_foreign_export_is_refused(damage, tmp_path):
     }
 
 
-def with_user_file(run: Path, file: Path) -> None:
-    """Let a stored run depend on a file of the user."""
+def with_job(run: Path, **fields: tuple[str, ...]) -> None:
+    """Change the job of a stored run."""
     stored = replay.read(run)
-    job = msgspec.json.encode(msgspec.structs.replace(stored.job, user_files=(str(file),))).decode()
+    job = msgspec.json.encode(msgspec.structs.replace(stored.job, **fields)).decode()
     stored.folder.write_json(EXACT, msgspec.structs.replace(stored.inputs, job=job))
 
 
 def test_an_export_names_the_files_of_the_user(tmp_path, caplog):
-    """They may have secrets. A run without any gets no warning."""
-    export.export(run := stored_run(tmp_path), None)
-    assert "secrets" not in caplog.text
-    with_user_file(run, tmp_path / "private")
+    """They may have secrets, also if only the nodes read them. A run without any gets no warning."""
+    with_job(run := stored_run(tmp_path), server_files=("/cache/etcd",))
     export.export(run, None)
-    assert f"secrets: {tmp_path / 'private'}" in caplog.text
+    assert "secrets" not in caplog.text
+    with_job(run, user_files=("/project/private",), server_files=("/cache/etcd", "/keys"))
+    export.export(run, None)
+    assert caplog.text.endswith("secrets: /keys, /project/private\n")
+
+
+def test_the_time_of_a_freeze_is_rounded(tmp_path):
+    """Messages name the moment at which the guest would really stop."""
+    with pytest.raises(UsageError, match=r"--until 3\.5 "):
+        replay.replay(replay.read(stored_run(tmp_path)), tmp_path, Quiet(), until_s=3.54)
 
 
 def test_lost_files_are_told_before_the_guest_is_rebuilt(tmp_path, monkeypatch):
     """Rebuilding it would take minutes, and could not help."""
-    with_user_file(run := stored_run(tmp_path), tmp_path / "gone")
+    with_job(run := stored_run(tmp_path), user_files=(str(tmp_path / "gone"),))
     images.clean()
     monkeypatch.setattr(replay.place, "base", lambda: pytest.fail("the guest is rebuilt"))
     with pytest.raises(UsageError, match="your files"):
