@@ -303,7 +303,8 @@ def test_an_export_names_the_files_of_the_user(tmp_path, caplog):
     assert "secrets" not in caplog.text
     with_job(run, user_files=("/project/private",), server_files=("/cache/etcd", "/keys"))
     export.export(run, None)
-    assert caplog.text.endswith("secrets: /keys, /project/private\n")
+    (warning,) = (record.message for record in caplog.records if record.levelname == "WARNING")
+    assert warning.endswith("secrets: /keys, /project/private")
 
 
 def test_the_time_of_a_freeze_is_rounded(tmp_path):
