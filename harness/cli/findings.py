@@ -99,7 +99,13 @@ def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: in
 @click.command("triage")
 @click.argument("folder", default=Path("store/latest-night"), type=FOLDER)
 @click.option("--yes", is_flag=True, help="Mark all new findings as known, without asking.")
-def triage(folder: Path, yes: bool) -> None:
+@click.option(
+    "--known",
+    "path",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Add the findings to this file. By default, to the file that the night used.",
+)
+def triage(folder: Path, yes: bool, path: Path | None = None) -> None:
     """Mark new findings of a night as known.
 
     It shows each new finding of the night in FOLDER, by default the latest one, and asks. Known findings go into the
@@ -111,15 +117,19 @@ def triage(folder: Path, yes: bool) -> None:
     from kingslayer.harness.batch.night.formats import JSON
     from kingslayer.harness.batch.night.known import add_known, read_known
     from kingslayer.harness.batch.night.results import Results
+    from kingslayer.harness.run import stored_paths
 
     try:
-        results = decoded((folder / JSON).read_bytes(), Results, folder / JSON)
+        results = decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
     except (OSError, msgspec.DecodeError) as error:
         raise UsageError(
             f"cannot read the results of a campaign or hunt from {folder}: {error}",
             "give a folder such as store/latest-night",
         ) from None
-    path = (folder / results.known_file).resolve()
+    try:
+        path = path or stored_paths.known_file(folder, results.known_file)
+    except OSError as error:
+        raise UsageError(f"{folder / JSON}: {error}", "name the file of known findings with --known") from None
     known = [(each.key, each.signature) for each in read_known(path)]
     new = [each for each in results.new if (each.key, each.signature) not in known]
     for each in new:

@@ -40,7 +40,8 @@ def export(path: Path, output: Path | None) -> Path:
     output = output or path / f"{stored.folder.path.parent.name}.exact.tar.gz"
     partial = output.with_name(f".{output.name}.partial")
     try:
-        with progress(f"writing {output}"), tarfile.open(partial, "w:gz", compresslevel=3) as archive:
+        partial.unlink(missing_ok=True)  # in somebody else's folder, it may be a link to any file
+        with progress(f"writing {output}"), tarfile.open(partial, "x:gz", compresslevel=3) as archive:
             for name in FILES:
                 with stored.folder.open(name) as file:
                     _add(archive, name, file, os.fstat(file.fileno()).st_size)

@@ -22,6 +22,7 @@ from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.clusters.cache import cache_folder, locked
 from kingslayer.clusters.packages.fetch import partial_folder, progress
 from kingslayer.harness.exact import tools
+from kingslayer.harness.run import stored_paths
 
 SLOT_BYTES: Final = 4 << 30
 """The size of each of the guest's disks. A saved guest needs disks of the same size, so a layer ends in a hole."""
@@ -223,7 +224,7 @@ def _stage(files: Files, root: Path) -> None:
     """Write the files below `root`. Links come last, so that nothing is written through one."""
     root.mkdir()
     for place, source in sorted(files.items(), key=lambda item: isinstance(item[1], Link)):
-        path = root / place.lstrip("/")
+        path = stored_paths.inside(root, os.path.normpath(place).lstrip("/"))
         path.parent.mkdir(parents=True, exist_ok=True)
         if isinstance(source, Link):
             if not os.path.lexists(path):

@@ -20,6 +20,7 @@ from kingslayer.harness.exact import box, emulator, frozen, images, place, run_f
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places.caller import SandboxedRun
 from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Subject
@@ -74,7 +75,12 @@ def read(path: Path) -> Stored:
     try:
         with folder.open(EXACT) as file, folder.open(HISTORY) as history:
             inputs = decoded(file.read(), Inputs, path / EXACT)
-            return Stored(folder, record, inputs, msgspec.json.decode(inputs.job, type=Job), history.read())
+            job = msgspec.json.decode(inputs.job, type=Job)
+            for name in (job.folder, *job.server_files, *job.user_files):
+                stored_paths.require_host_path(name)
+            for name in filter(None, (job.config.system, job.config.binary)):
+                stored_paths.require_host_path(os.path.abspath(os.path.join(job.folder, name)))
+            return Stored(folder, record, inputs, job, history.read())
     except (OSError, ValueError, RecursionError) as error:
         raise HistoryError(f"{path} is damaged: {error}", "get an intact copy of the run") from None
 

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from pathlib import PurePosixPath
 
 import msgspec
 
@@ -105,11 +104,6 @@ class SandboxedRun(Run):
         raise ClusterError(what, "check whether the process was killed, for example for lack of memory, then run again")
 
     def _write(self, piece: Piece) -> None:
-        name = PurePosixPath(piece.name)
-        if name.is_absolute() or ".." in name.parts:
-            raise InternalError(
-                f"the sandbox process sent the file {piece.name!r}, whose path is outside the run's folder"
-            )
         if piece.offset:
             self.folder.append(piece.name, piece.data)
         else:

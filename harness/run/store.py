@@ -14,6 +14,7 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError, HistoryError
 from kingslayer.compat.format_version import UPGRADE, decoded, is_later, stamped, unstamped
+from kingslayer.harness.run import stored_paths
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, Op
 from kingslayer.history.verdict import Summary
@@ -88,7 +89,10 @@ class RunFolder:
         Raises:
             ClusterError: it cannot be written.
         """
-        path = self.path / name
+        try:
+            path = stored_paths.inside(self.path, name)
+        except OSError as error:
+            raise _cannot_write(self.path / name, error) from error
         partial = path.with_name(f".{path.name}.partial")
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -105,7 +109,7 @@ class RunFolder:
     def append(self, name: str, data: bytes) -> None:
         """Add data to the end of a file of the run. It raises what `write` does."""
         try:
-            with (self.path / name).open("ab") as file:
+            with stored_paths.file_inside(self.path, name).open("ab") as file:
                 file.write(data)
         except OSError as error:
             raise _cannot_write(self.path / name, error) from error
@@ -120,7 +124,7 @@ class RunFolder:
         Raises:
             OSError: it is missing, or no regular file.
         """
-        return open_regular(self.path / name)
+        return open_regular(stored_paths.inside(self.path, name))
 
     def record(self) -> RunRecord | None:
         """Return the content of run.json; None if there is no such file.
@@ -237,6 +241,8 @@ class RunFolder:
 
 
 def _cannot_write(path: Path, error: OSError) -> ClusterError:
+    if isinstance(error, stored_paths.UnsafePath):
+        return ClusterError(f"refusing to write a file: {error}", "get an intact copy of the run")
     return ClusterError(f"cannot write {path}: {error.strerror}", "free space there, or choose another --store")
 
 

@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HistoryError, UsageError
 from kingslayer.compat.format_version import decoded, stamped
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.platforms.files import lock
 
@@ -52,13 +54,13 @@ class Journal:
         whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
             lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
-        except msgspec.DecodeError as error:
+            self.outcomes = [_in_store(line.outcome, folder.parent) for line in lines]
+        except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
             raise HistoryError(
                 f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
                 f"remove {folder / UNFINISHED} to start over",
             ) from None
         file.truncate(len(whole))
-        self.outcomes = [line.outcome for line in lines]
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
         self.start_s = time.monotonic() - self.elapsed_s
 
@@ -98,7 +100,7 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
     if not (folder / UNFINISHED).exists():  # it may have members of a later release
         RunFolder(folder).write_json(UNFINISHED, _Start(night, seed))
     try:
-        with (folder / RUNS).open("a+b") as file:
+        with stored_paths.file_inside(store, f"{folder.name}/{RUNS}").open("a+b") as file:
             try:
                 lock(file, wait=False)
             except BlockingIOError:
@@ -116,10 +118,17 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
         ) from error
 
 
+def _in_store(outcome: Outcome, store: Path) -> Outcome:
+    if not outcome.summary.store:
+        return outcome
+    folder = stored_paths.run_in(store, outcome.summary.store)
+    return replace(outcome, summary=replace(outcome.summary, store=str(folder)))
+
+
 def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
-            start = decoded(path.read_bytes(), _Start, path)
+            start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
             if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night):
                 return path.parent, start.seed
     return None

@@ -44,6 +44,7 @@ def export(source: Imported, to: str, path: Path) -> None:
     ending(to)
     partial = path.with_name(f".{path.name}.{os.getpid()}.partial")
     try:
+        partial.unlink(missing_ok=True)  # in somebody else's folder, it may be a link to any file
         if to == EDN:
             write_edn(source.history, partial, comparing=source.comparing)
         else:

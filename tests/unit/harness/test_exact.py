@@ -23,6 +23,7 @@ from kingslayer.harness.places import messages
 from kingslayer.harness.places.sandbox import Job
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
+from kingslayer.harness.run.stored_paths import UnsafePath
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.session import check_run
 from kingslayer.history.op import Op
@@ -320,3 +321,28 @@ def test_lost_files_are_told_before_the_guest_is_rebuilt(tmp_path, monkeypatch):
     monkeypatch.setattr(replay.place, "base", lambda: pytest.fail("the guest is rebuilt"))
     with pytest.raises(UsageError, match="your files"):
         replay.require_images(replay.read(run))
+
+
+@pytest.mark.parametrize("field", ["server_files", "user_files"])
+@pytest.mark.parametrize("name", ["run/link/../../notes.txt", "/run/../../notes.txt", "notes.txt", "/dev/zero", "/a\0"])
+def test_a_job_with_an_unsafe_path_is_damaged(tmp_path, field, name):
+    """It is refused before any file is copied."""
+    with_job(run := stored_run(tmp_path), **{field: (name,)})
+    with pytest.raises(HistoryError):
+        export.export(run, None)
+
+
+def test_no_file_of_a_layer_is_written_outside_of_it(tmp_path):
+    """Neither `..` nor one of its own links leads out."""
+    for number, files in enumerate([{"../out": b""}, {"/a": images.Link(str(tmp_path)), "/a/out": images.Link("x")}]):
+        with pytest.raises(UnsafePath):
+            images._stage(files, tmp_path / str(number))
+    assert not os.path.lexists(tmp_path / "out")
+
+
+def test_an_export_writes_through_no_link(tmp_path):
+    """The run's folder may have a link with the name of the partial file."""
+    (notes := tmp_path / "notes.txt").write_text("mine")
+    ((run := stored_run(tmp_path)) / ".etcd.exact.tar.gz.partial").symlink_to(notes)
+    assert export.export(run, None).name == "etcd.exact.tar.gz"
+    assert notes.read_bytes() == b"mine"

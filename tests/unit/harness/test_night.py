@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from itertools import islice
 from pathlib import Path
@@ -10,7 +11,7 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.known import read_known
@@ -188,3 +189,32 @@ def test_a_wrong_pattern_of_a_known_finding_is_told_before_the_first_run(wording
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nlogged = "f("')
     with wording.raises(UsageError, "known.toml", "f("):
         night(RUNS)
+
+
+@pytest.mark.parametrize("damage", ["link", "store"])
+def test_a_journal_leads_to_no_file_outside_its_store(monkeypatch, damage):
+    """It may be a link itself, or name a folder elsewhere as a run."""
+    answer(monkeypatch, "valid", "valid!")
+    night(text := f"jobs = 1\n{RUNS}seeds = 5")
+    (notes := Path("notes.txt").resolve()).write_text("mine")
+    line = json.loads((journal := LATEST / "runs.jsonl").read_text())
+    line["outcome"]["summary"]["store"] = "store/../elsewhere"
+    journal.write_text(json.dumps(line) + "\n")
+    if damage == "link":
+        journal.unlink()
+        journal.symlink_to(notes)
+    with pytest.raises(HarnessError):
+        night(text)
+    assert notes.read_text() == "mine"
+
+
+def test_triage_writes_only_into_a_file_of_known_findings(monkeypatch):
+    """Results cannot make it write a shell's profile. The user can name any file."""
+    answer(monkeypatch, "stale read")
+    night(RUNS)
+    results = json.loads((LATEST / "results.json").read_text())
+    (LATEST / "results.json").write_text(json.dumps(results | {"known_file": "../../.profile"}))
+    assert isinstance(CliRunner().invoke(cli, ["triage", "--yes"]).exception, UsageError)
+    assert not Path(".profile").exists()
+    assert CliRunner().invoke(cli, ["triage", "--yes", "--known", "mine.txt"]).exit_code == 0
+    assert len(read_known(Path("mine.txt"))) == 1

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from kingslayer.api.errors import ClusterError, ImpossibleFault, InternalError
+from kingslayer.api.errors import ClusterError, ImpossibleFault
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.backends.programs import LocalProgram
 from kingslayer.clusters.packages import answers, archives
@@ -109,7 +109,7 @@ def test_a_sandbox_that_dies_is_an_error_of_the_environment(in_sandbox):
 
 def test_a_file_stays_in_the_folder_of_its_run(in_sandbox, tmp_path):
     """A name that leads out of it is refused."""
-    with pytest.raises(InternalError):
+    with pytest.raises(ClusterError):
         in_sandbox(code=saying(messages.Piece("../../outside", 0, b"x")))
     assert not list(tmp_path.rglob("outside"))
 

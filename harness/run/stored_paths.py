@@ -1,0 +1,80 @@
+"""Checks each path that a command takes from a stored run, an export or a journal. Anybody may have written those."""
+
+from __future__ import annotations
+
+import errno
+import os
+import posixpath
+from pathlib import Path, PurePath
+
+
+class UnsafePath(OSError):
+    """A stored path leads to a file that the command must not touch."""
+
+    def __init__(self, path: str | PurePath, why: str) -> None:
+        super().__init__(errno.EINVAL, f"the path {str(path)[:200]!r} {why}")
+
+    def __str__(self) -> str:
+        return str(self.strerror)
+
+
+def inside(folder: Path, name: str) -> Path:
+    """Return `folder / name`. Its last part may be a link, so replace that file instead of opening it.
+
+    Raises:
+        UnsafePath: the name leaves the folder, by `..`, by being absolute, or through a symbolic link.
+    """
+    relative = PurePath(name)
+    if relative.anchor or ".." in relative.parts or "\0" in name:
+        raise UnsafePath(name, f"leads out of {folder}")
+    if any((folder / parent).is_symlink() for parent in relative.parents[:-1]):
+        raise UnsafePath(name, f"leads through a symbolic link in {folder}")
+    return folder / relative
+
+
+def file_inside(folder: Path, name: str) -> Path:
+    """Return `folder / name` for a file that is opened in place.
+
+    Raises:
+        UnsafePath: as for `inside`, or the name is that of a link, a FIFO or a device.
+    """
+    path = inside(folder, name)
+    if path.is_symlink() or (path.exists() and not path.is_file()):
+        raise UnsafePath(path, "is not a regular file")
+    return path
+
+
+def require_host_path(name: str) -> None:
+    """Check the path of a file or folder that an exact run took from its host.
+
+    Raises:
+        UnsafePath: it is not absolute and normalized, or it names a FIFO or a device of this machine.
+    """
+    if not name.startswith("/") or posixpath.normpath(name) != name or "\0" in name:
+        raise UnsafePath(name, "is not absolute and normalized")
+    if os.path.exists(name) and not (os.path.isfile(name) or os.path.isdir(name)):
+        raise UnsafePath(name, "is neither a file nor a folder")
+
+
+def run_in(store: Path, name: str) -> Path:
+    """Return the folder of a run that a journal names. Only the journal's own store counts, which may have moved.
+
+    Raises:
+        UnsafePath: the name leads out of the store.
+    """
+    return inside(store, posixpath.join(*PurePath(name).parts[-2:], "run.json")).parent
+
+
+def known_file(night: Path, name: str) -> Path:
+    """Return the file of known findings that the results of a night name, to which `triage` adds.
+
+    Raises:
+        UnsafePath: the file could be anything else, such as a shell's profile.
+    """
+    if "\0" in name:
+        raise UnsafePath(name, "is not a file name")
+    path = Path(os.path.realpath(night / name))
+    is_in_project = path.suffix == ".toml" and path.is_relative_to(Path.cwd())
+    if not (path.name == "known.toml" or is_in_project or (path.is_file() and b"[[finding]]" in path.read_bytes())):
+        raise UnsafePath(path, "does not look like a file of known findings")
+    return path
