@@ -41,6 +41,16 @@ def test_lacks_another_error():
 def test_is_not_judged(cause):
     raise Inconclusive("why", cause=cause)
 """
+DETECTS_LATE = """
+import itertools, pytest
+from kingslayer import AnomalyFound
+runs = itertools.count()
+@pytest.mark.soak({mark})
+def test_it(tmp_path):
+    (tmp_path / "store").mkdir()
+    with pytest.raises(AnomalyFound):
+        if next(runs) >= {misses}: raise AnomalyFound("lost update")
+"""
 SOAK_CONFTEST = """
 pytest_plugins = ["tests.soak.rates"]
 def pytest_addoption(parser): parser.addoption("--rounds", type=int)
@@ -81,17 +91,29 @@ def test_the_soak_counts_bad_luck_and_fails_for_all_else(tmp_path: Path) -> None
     """Only a missed race or fault and too little evidence are no failure, and each round counts."""
     (tmp_path / "test_it.py").write_text(ENDINGS)
     (tmp_path / "conftest.py").write_text(SOAK_CONFTEST)
-    done = run_pytest(tmp_path, "--rounds=2", "--tb=no")
-    rates = dict(re.findall(r"^ +\d of 2 .*::test_(\S+) *(.*)$", done.stdout, re.MULTILINE))
+    done = run_pytest(tmp_path, "--rounds=5", "--tb=no")
+    rates = dict(re.findall(r"^ +\d of 5 .*::test_(\S+) *(.*)$", done.stdout, re.MULTILINE))
     assert done.returncode == pytest.ExitCode.TESTS_FAILED
-    assert {name: said for name, said in rates.items() if said != "(2 failed)"} == {
+    assert {name: said for name, said in rates.items() if said != "(5 failed)"} == {
         "passes": "",
-        "misses": "(2 race-missed)",
-        "is_not_judged[too-few-operations]": "(2 too-few-operations)",
-        "is_not_judged[fault-missed]": "(2 fault-missed)",
-        "is_not_judged[undecided]": "(2 undecided)",
+        "misses": "(5 race-missed)",
+        "is_not_judged[too-few-operations]": "(5 too-few-operations)",
+        "is_not_judged[fault-missed]": "(5 fault-missed)",
+        "is_not_judged[undecided]": "(5 undecided)",
     }
     assert {"accuses", "finds_another_anomaly", "lacks_another_error", "is_not_judged[checker-crashed]"} < rates.keys()
+
+
+@pytest.mark.parametrize(
+    ("mark", "misses", "rounds", "rate", "code"),
+    [("", 5, 1, "0 of 5", 1), ("", 4, 1, "1 of 5", 0), ("", 8, 10, "2 of 10", 1), ("rate=0.3", 8, 1, "1 of 9", 0)],
+)
+def test_the_soak_fails_for_a_rate_that_luck_does_not_explain(tmp_path, mark, misses, rounds, rate, code):
+    """One round is enough for that, because a test that misses gets more runs."""
+    (tmp_path / "test_it.py").write_text(DETECTS_LATE.format(mark=mark, misses=misses))
+    (tmp_path / "conftest.py").write_text(SOAK_CONFTEST)
+    done = run_pytest(tmp_path, f"--rounds={rounds}")
+    assert (done.returncode, f" {rate} " in done.stdout) == (code, True), done.stdout
 
 
 @pytest.mark.parametrize(("chosen", "error"), [("passes or misses", Unlucky), ("misses or accuses", AssertionError)])
