@@ -31,11 +31,12 @@ def main():
         print(f"\nThese nodes were simulated. To get real ones, fix this and run `make demo` again:\n{error}")
         return code
     try:
-        _ = etcd.installed
+        found = etcd.obtainable()
+        _ = found.installed
     except HarnessError as error:
         print(f"{error}\n\nWithout etcd, the demo tests kingslayer's own Raft service.\n")
         return run("coordinator")
-    return run("etcd")
+    return run("etcd" if found is etcd else f"etcd:{found.version}")
 
 
 if __name__ == "__main__":

@@ -20,13 +20,10 @@ from kingslayer.clusters.packages.sources import MIRROR, conda_client
 from kingslayer.harness.exact import images, tools
 from kingslayer.platforms import IS_LINUX, IS_POSIX
 from kingslayer.platforms.needs import GET_LINUX
-from kingslayer.text.extras import install_extra
+from kingslayer.text.extras import CLIENTS, install_extra
 
 EXTRAS: Final[Mapping[str, tuple[str, str]]] = {
-    "etcd": ("grpc", "client of etcd"),
-    "zookeeper": ("kazoo", "client of ZooKeeper"),
-    "nats": ("nats", "client of NATS"),
-    "redis": ("redis", "client of Redis"),
+    **CLIENTS,
     "serve": ("uvicorn", "kingslayer serve"),
     "parquet": ("pyarrow", "Parquet files"),
     "dask": ("distributed", "nights on dask"),
@@ -85,7 +82,7 @@ def _on_linux() -> Iterator[Ability]:
     from kingslayer.clusters.agent.seccomp import obstacle  # Windows cannot import it
 
     reason = obstacle()
-    yield _either("crash-point, lag", not reason and "seccomp", reason, "see docs/platforms.md")
+    yield _either("crash-point, lag", not reason and "seccomp", reason, "see `kingslayer docs platforms`")
     cpu = platform.machine()
     unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
     yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")

@@ -64,7 +64,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
     """
     logging.getLogger("asyncio").setLevel(logging.ERROR)  # it warns of writes to connections that the proxy has cut
     check_options(config)
-    session = Session.open(config, observer)
+    session = Session.open(config, observer, needs_client=True)
 
     async def whole() -> Sequence[Calls]:
         stop = Stop()

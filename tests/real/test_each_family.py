@@ -43,7 +43,7 @@ PARAMS = {
 }
 LIMITS_S = {"lag": 12}
 """The coordinator catches up with its usual calls, which a lag hits only in the last quarter of its wait."""
-ON_ETCD = {"admin": "etcd", "function-point": "etcd", "upgrade": "etcd:3.5.16"}
+ON_ETCD = {"admin": "etcd", "function-point": "etcd", "upgrade": "etcd:3.4.23 --upgrade-to 3.5.16"}
 """The coordinator has no such operations, is no Go program, and has one version. etcd may get any verdict here."""
 
 
@@ -55,7 +55,8 @@ def test_every_family_has_a_schedule() -> None:
 @pytest.mark.parametrize("kind", PARAMS)
 def test_a_fault_is_injected_verified_and_healed(kind: str, tmp_path: Path) -> None:
     """Both calls succeed, the injection has its evidence, and the coordinator is valid."""
-    words = (ON_ETCD.get(kind, "coordinator"), "--nodes", "3", "--backend", "netns", "--rate", "100", "--seed", "1")
+    system = ON_ETCD.get(kind, "coordinator").split()
+    words = (*system, "--nodes", "3", "--backend", "netns", "--rate", "100", "--seed", "1")
     verdicts = ("valid", "invalid") if kind in ON_ETCD else ("valid",)
     fault = scheduled(tmp_path, {"kind": kind, "start_s": 0.5, "stop_s": 1, "params": PARAMS[kind]})
     _, summary = judged(tmp_path, *words, *fault, limit_s=LIMITS_S.get(kind, 2), verdicts=verdicts)

@@ -70,9 +70,9 @@ async def kill(nodes: Sequence[Node]) -> None:
 
 
 OLD_AND_NEW = [
-    pytest.param(version, marks=[pytest.mark.soak] * (version != Etcd.versions[-1])) for version in Etcd.versions
+    pytest.param(version, marks=[pytest.mark.soak] * (version != Etcd().version)) for version in Etcd.versions
 ]
-"""Only `make soak` tries the older ones."""
+"""Only `make soak` tries the other ones."""
 
 
 async def boots_and_serves(system: Etcd, nodes: Sequence[Node]) -> None:
@@ -82,7 +82,7 @@ async def boots_and_serves(system: Etcd, nodes: Sequence[Node]) -> None:
     for turn, register in enumerate(registers):
         await register.cas("k", turn or None, turn + 1)
         assert [await other.read("k") for other in registers] == [turn + 1] * len(nodes)
-    if system.version == Etcd.info.versions[-1]:
+    if system.version == Etcd().version:
         before = await system.digest(nodes[0], None)
         await registers[0].write("k", "later")
         assert await system.digest(nodes[0], before.at) == before != await system.digest(nodes[0], None)
@@ -98,7 +98,7 @@ async def boots_and_serves(system: Etcd, nodes: Sequence[Node]) -> None:
 @pytest.mark.parametrize("version", OLD_AND_NEW)
 def test_every_version_boots_and_serves(on_etcd: Run, version: str) -> None:
     """Each version gets healthy, agrees on one leader, and what one node acknowledged is read on every other."""
-    on_etcd(boots_and_serves, version, nodes=5 if version == Etcd.info.versions[-1] else 3)
+    on_etcd(boots_and_serves, version, nodes=5 if version == Etcd().version else 3)
 
 
 async def boots_again(system: Etcd, nodes: Sequence[Node]) -> None:

@@ -111,5 +111,5 @@ def test_members_leave_and_come_back_in_containers(on_docker: Run) -> None:
 )
 def test_members_leave_and_come_back_in_namespaces(on_netns: Run, make: Make, farewell: bytes) -> None:
     """The same by the newest version, where a heal that was cut off had come as far as adding the member."""
-    version = make.versions[-1]
+    version = make().version
     on_netns(the_leader_leaves, make, version, farewell, True, nodes=3, paths=asyncio.run(make(version).install()))

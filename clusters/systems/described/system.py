@@ -125,6 +125,10 @@ class DescribedSystem:
         """How many nodes the cluster must have; None if the user chooses."""
         return None if self.description.server.compose is None else len(self._compose.services)
 
+    def missing_client(self) -> UsageError | None:
+        """See ServerSystem."""
+        return self._clients.spoken.missing_client() if self._clients.spoken else None
+
     async def install(self) -> Sequence[Path]:
         """See System."""
         self._clients.require_program(self._chosen)

@@ -6,12 +6,14 @@ import asyncio
 import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.api.system_info import SystemInfo
+from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd.member_changes import members_of
@@ -60,7 +62,10 @@ class Kubernetes(ServerSystem):
                 hint,
             )
         super().__init__(version, options)
-        self._etcd = Etcd()
+
+    @cached_property
+    def _etcd(self) -> Etcd:
+        return Etcd(_etcd_version())
 
     def _install(self) -> Installed:
         return install(self.version)
@@ -110,3 +115,9 @@ class Kubernetes(ServerSystem):
             OSError: it does not answer in time.
         """
         return await self._etcd.status(node)
+
+
+@answered_by_caller
+@cache
+def _etcd_version() -> str:
+    return Etcd().obtainable().version

@@ -97,6 +97,7 @@ class Nats(MemberChanges, UpgradeSystem):
     }
     port = CLIENT_PORT
     extra = "nats"
+    boots_with_client = True
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)

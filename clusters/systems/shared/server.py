@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import os
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from importlib import import_module
+from importlib.util import find_spec
 from itertools import count
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, Self
 
 from kingslayer.api.errors import ClusterError, InternalError, UsageError
 from kingslayer.api.facets import Facet
@@ -21,7 +24,7 @@ from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.shared.builds import Build, Program
 from kingslayer.clusters.systems.shared.choices import choose, choose_release, numbers
-from kingslayer.text.extras import install_extra
+from kingslayer.text.extras import CLIENTS, install_extra
 
 LOG: Final = "server.log"
 SETTINGS: Final = ("default", "random")
@@ -30,6 +33,10 @@ POLL_S: Final = 0.01
 POLL_S_MAX: Final = 0.1
 """The pause between two looks at a starting server grows, so that they do not take the CPU that it needs."""
 LOG_TAIL_BYTES: Final = 2000
+DEFAULT_VERSIONS: Final = "KINGSLAYER_DEFAULT_VERSIONS"
+"""The variable that replaces default versions, such as "etcd:3.5.16,zookeeper:3.9.3"."""
+
+_log = logging.getLogger("kingslayer.clusters.packages")  # commands and pytest show it with the downloads
 
 _WRITE: Final = """
 cd "$1" && shift || exit 1
@@ -62,6 +69,7 @@ class ServerSystem(ABC):
         port: the port at which a node serves its clients.
         nodes: the nodes of the cluster. `boot` sets them, or the harness in a client process.
         extra: the optional dependencies of kingslayer that the clients import; "" where they need none.
+        boots_with_client: `boot` needs them too, even if the user brings another client.
         environment: the variables that every build of the server gets.
         commands: by node name, the command line of its server; `boot` sets them.
 
@@ -85,6 +93,7 @@ class ServerSystem(ABC):
     clients: ClassVar[Mapping[str, str]]
     port: ClassVar[int]
     extra: ClassVar[str] = ""
+    boots_with_client: ClassVar[bool] = False
     environment: ClassVar[Mapping[str, str]] = MappingProxyType({})
     backends: Sequence[str] = ("docker", "netns", "ssh")
     logs: Sequence[str] = (LOG,)
@@ -94,6 +103,7 @@ class ServerSystem(ABC):
             cls.summary, cls.versions, cls.options = cls.info.summary, cls.info.versions, cls.info.options
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
+        self._is_named, self._options_given = bool(version), options
         self.build = self._find_build(version, options)
         self.builds = {self.build.kind: self.build.digest} if self.build else {}
         wanted = self.build.version if self.build else version or self.default_version()
@@ -110,7 +120,41 @@ class ServerSystem(ABC):
 
     def default_version(self) -> str:
         """Return the version for a user who names none."""
-        return self.versions[-1]
+        return self._preferred_version() or self.versions[-1]
+
+    def _preferred_version(self) -> str:
+        entries = (entry.strip().partition(":") for entry in os.environ.get(DEFAULT_VERSIONS, "").split(","))
+        return next((version for name, _, version in entries if name == self.name), "")
+
+    def obtainable(self) -> Self:
+        """Return this system, or the newest older version if the default cannot be downloaded and the user chose none.
+
+        Raises:
+            ClusterError: no version can be downloaded. The error is that of the default.
+        """
+        if self._is_named or self.build or self._preferred_version():
+            return self
+        try:
+            _ = self.installed
+        except ClusterError as error:
+            for version in (each for each in reversed(self.versions) if numbers(each) < numbers(self.version)):
+                with suppress(ClusterError, UsageError):  # an older version may lack one of the options
+                    older = type(self)(version, self._options_given)
+                    _ = older.installed
+                    _log.warning(
+                        f"using {self.title} {version}, because the default version {self.version} is not available; "
+                        f"set {DEFAULT_VERSIONS}={self.name}:{version} to skip this attempt\n{error.message}"
+                    )
+                    return older
+            raise
+        return self
+
+    def missing_client(self) -> UsageError | None:
+        """Return the error for a client library that is not installed. It imports nothing: grpc may start threads."""
+        if self.extra not in CLIENTS or find_spec(module := CLIENTS[self.extra][0]):
+            return None
+        what = f"the client of {self.title} needs the Python package {module}, which is not installed"
+        return UsageError(what, install_extra(self.extra))
 
     def _find_build(self, version: str, options: Mapping[str, Any]) -> Build | None:
         binary, image = options.get("binary"), options.get("image")

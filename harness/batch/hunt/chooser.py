@@ -26,7 +26,7 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import EXACT, configure
-from kingslayer.harness.subjects.cluster.registry import node_count, system_of
+from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
 from kingslayer.harness.subjects.cluster.scenario import why_unfit
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
@@ -90,6 +90,7 @@ class Chooser:
         self._hunt = hunt
         self._given = dict(hunt.values)
         first = configure(hunt.system, self._given)
+        first = replace(first, version=version_for_batch(first))
         self._system = system = system_of(first)
         self._info = _checked(info_of(system), system.name)
         self._session = None

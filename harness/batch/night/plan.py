@@ -20,7 +20,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.outcome import combination
 from kingslayer.harness.subjects.cluster.configure import read_options
-from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.subjects.cluster.registry import version_for_batch
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.harness.subjects.maelstrom import options as maelstrom
 from kingslayer.harness.subjects.shared.kind import whole_test
@@ -38,7 +38,7 @@ Names = Annotated[tuple[str, ...], Meta(min_length=1)]
 KEYS: Final = tuple(key for key in OPTIONS if key not in ("workload", "nemesis", "seed", "schedule"))
 """The options of a run that a table [[runs]] can give. The night chooses the others."""
 TIME_LIMIT_S: Final = 30.0
-_HINT: Final = "docs/how-to-night.md describes the file"
+_HINT: Final = "`kingslayer docs how-to-night` describes the file"
 
 
 class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -152,8 +152,10 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
     values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
     systems = [str(folder / text) if SUFFIX in text else text for text in runs.systems]
-    for config in campaign.plan(systems, runs.workloads, faults, values):
-        yield replace(config, version=system_of(config).version)
+    for system in systems:
+        configs = campaign.plan([system], runs.workloads, faults, values)
+        version = version_for_batch(configs[0]) if configs else ""
+        yield from (replace(config, version=version) for config in configs)
 
 
 def _as_typed(option: Option, value: Any, folder: Path) -> Any:

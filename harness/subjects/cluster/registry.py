@@ -6,14 +6,15 @@ import importlib
 import re
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.api.errors import UsageError, describe
+from kingslayer.api.errors import ClusterError, UsageError, describe
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.signals.hooks import hook
+from kingslayer.harness.signals.hooks import hook, is_users
 from kingslayer.options.config import DESCRIPTION, RunConfig
 
 _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
@@ -136,6 +137,25 @@ def system_of(config: RunConfig) -> Any:
             what = f"{config.system} cannot use --{key.replace('_', '-')}"
             raise UsageError(what, "leave out the option: it works only with built-in systems such as etcd")
     return make_system(config.system, config.version, {"seed": config.seed} | config.options | builds)
+
+
+def obtainable(system: Any) -> Any:
+    """Return the system to test in place of this one; see ServerSystem.obtainable. A user's class stays as it is."""
+    return system.obtainable() if not is_users(system) and isinstance(system, _load(_SHIPPED)) else system
+
+
+def missing_client(system: Any) -> UsageError | None:
+    """Return the error for a built-in client whose library is not installed."""
+    return system.missing_client() if hasattr(system, "missing_client") else None
+
+
+def version_for_batch(config: RunConfig) -> str:
+    """Return the one version that all runs of a hunt or a night test. It downloads a default, to see that it can."""
+    system = system_of(config)
+    with suppress(ClusterError):  # the runs report it, or happen on machines that can download
+        if not (is_users(system) or missing_client(system) or is_simulated(config)):
+            system = obtainable(system)
+    return getattr(system, "version", "")  # Session.find explains what a user's class lacks
 
 
 def _load(path: str) -> Any:

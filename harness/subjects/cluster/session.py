@@ -32,7 +32,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
-from kingslayer.harness.subjects.cluster.registry import find_system, system_of
+from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.scenario import why_unplayable
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
@@ -103,18 +103,29 @@ class Session:
 
     @classmethod
     def open(
-        cls, config: RunConfig, observer: Observer, *, is_local: bool = True, backend: Backend | None = None
+        cls,
+        config: RunConfig,
+        observer: Observer,
+        *,
+        is_local: bool = True,
+        backend: Backend | None = None,
+        needs_client: bool = False,
     ) -> Session:
         """Find system and backend as `find` does, and install the system's files on this host.
 
         Call it before the process has an event loop or a second thread: some backends change the whole process.
+        Without `needs_client`, a missing client library is only a warning, because a test may bring its own client.
 
         Raises:
             UsageError: a name or an option is wrong.
             ClusterError: no backend works, the system cannot be installed, or too few files may be open.
         """
         found = cls.find(config, is_local=is_local, backend=backend)
-        system, backend = found.system, found.backend
+        if missing := found.missing_client(config):
+            if needs_client:
+                raise missing
+            _log.warning("%s", missing)
+        system, backend = obtainable(found.system), found.backend
         observer.phase(f"testing {system.name} {system.version}, backend {found.describe()}")
         for name, meant in misspellings(system).items() if is_users(system) else ():
             what = f"{type(system).__name__}.{name} is ignored"
@@ -127,6 +138,10 @@ class Session:
             paths = [*paths, *run_loop(system.install_next())]
         (found.sandbox or backend).enter()
         return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox)
+
+    def missing_client(self, config: RunConfig) -> UsageError | None:
+        """Return the error for a client library that runs would lack. The harness's Docker image has them all."""
+        return None if self.sandbox and not config.exact else missing_client(self.system)
 
     def describe(self) -> str:
         """Return one line about where the nodes run."""
@@ -157,6 +172,8 @@ class Session:
         check_facets(config, workload, self.system)
         check_bug(config, self.system)
         _check_rate(config)
+        if missing := self.missing_client(config):
+            raise missing
         prepared = Prepared(self.fill(config), workload, schedule)
         if self.sandbox:
             self.sandbox.announce(self.paths, self.parts(prepared))
@@ -398,7 +415,7 @@ def run(
     plan_run(config)  # report a mistake before anything is installed
     _workload(config)
     with answers.recorded() as answered:
-        session = Session.open(config, told, is_local=False)
+        session = Session.open(config, told, is_local=False, needs_client=True)
     prepared = session.prepare(config, told)
 
     async def execute(subject: Subject, stop: Stop) -> Result:

@@ -43,6 +43,9 @@ class ServerCluster:
         self._names = server.node_names
         self.nodes: Mapping[str, Node] = {}
         self._backend = choose_backend(server.backend, cast(System, self.system), secrets.token_hex(4))
+        if self.system.boots_with_client and (missing := self.system.missing_client()):
+            raise missing
+        self.system = self.system.obtainable()
         self._paths = interrupt.run(self.system.install())
         self._backend.enter()
 

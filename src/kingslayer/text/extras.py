@@ -1,13 +1,25 @@
-"""The command that installs the libraries of an extra. No package index has kingslayer, so it names the libraries."""
+"""The extras of kingslayer, and the command that installs one. No index has kingslayer, so it names the libraries."""
 
 from __future__ import annotations
 
 import shlex
+import sys
+from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+CLIENTS: Final[Mapping[str, tuple[str, str]]] = {
+    "etcd": ("grpc", "client of etcd"),
+    "zookeeper": ("kazoo", "client of ZooKeeper"),
+    "nats": ("nats", "client of NATS"),
+    "redis": ("redis", "client of Redis"),
+}
+"""For each extra with the client of a built-in system: its module, and what needs it."""
 
 
 def install_extra(extra: str) -> str:
-    """Return the command that installs an extra, such as "etcd", into this environment."""
+    """Return how to install an extra, such as "redis", into this environment. That may belong to pipx or uv."""
     from importlib import metadata  # late: it takes long to load
 
     pip, libraries = "pip" if any(metadata.distributions(name="pip")) else "uv pip", []
@@ -16,4 +28,13 @@ def install_extra(extra: str) -> str:
         libraries = [name.strip() for name, _, marker in parts if marker.strip() == f'extra == "{extra}"']
     if not libraries:
         return f"in the clone of kingslayer, type: {pip} install '.[{extra}]'"
+    home, options = Path(sys.prefix), " ".join(f"--with {shlex.quote(name)}" for name in libraries)
+    if (home / "pipx_metadata.json").exists():
+        if (home.parent / "CACHEDIR.TAG").exists():
+            return f"give `pipx run --spec` the package with its extra: kingslayer[{extra}]"
+        return f"pipx inject {shlex.join([home.name, *libraries])}"
+    if (home / "uv-receipt.toml").exists():
+        return f"repeat your `uv tool install` with {options}"
+    if home.resolve().parent.name.startswith("archive-v"):  # uv's cache
+        return f"start your command with: uvx {options}"
     return f"{pip} install {shlex.join(libraries)}"

@@ -114,7 +114,7 @@ def test_zookeeper_comes_from_the_archive_when_it_is_no_longer_current(
     folder = site / "archive.apache.org/dist/zookeeper/zookeeper-3.9.6"
     publish(folder / f"{name}.tar.gz", f"{name}/lib/zookeeper-3.9.6.jar", f"{name}.tar.gz.sha512")
     monkeypatch.setattr(install, "_with_java", lambda files, class_path: [path.name for path in class_path])
-    assert ZooKeeper()._install() == ["zookeeper-3.9.6.jar"]  # type: ignore[comparison-overlap]
+    assert ZooKeeper("3.9.6")._install() == ["zookeeper-3.9.6.jar"]  # type: ignore[comparison-overlap]
 
 
 def test_an_archive_that_differs_from_the_published_checksum_is_refused(site: Path) -> None:

@@ -20,8 +20,9 @@ class Address(NamedTuple):
     ip: str = "127.0.0.1"
 
 
-def test_it_is_a_system_and_its_default_is_the_newest() -> None:
+def test_it_is_a_system_and_its_default_is_the_newest(monkeypatch) -> None:
     """Without a version, the newest one is taken, by number and not by text."""
+    monkeypatch.delenv("KINGSLAYER_DEFAULT_VERSIONS", raising=False)
     system: System = Etcd()
     assert system.version == "3.5.30"
     assert sorted(Etcd.info.versions, key=lambda version: [int(part) for part in version.split(".")]) == list(

@@ -39,8 +39,9 @@ def status(monkeypatch: pytest.MonkeyPatch, node: Node, *replies: str) -> NodeSt
     return asyncio.run(ZooKeeper().status(node))  # type: ignore[arg-type]
 
 
-def test_it_is_a_system_and_its_default_is_the_newest() -> None:
+def test_it_is_a_system_and_its_default_is_the_newest(monkeypatch) -> None:
     """Without a version, the newest one is taken."""
+    monkeypatch.delenv("KINGSLAYER_DEFAULT_VERSIONS", raising=False)
     made: System = ZooKeeper()
     assert made.version == "3.9.6"
 
