@@ -12,6 +12,7 @@ import shutil
 from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Final
 
 from kingslayer import release
@@ -21,10 +22,11 @@ from kingslayer.clusters.packages.base_image import exists
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.sources import linux_wheels, pip, run
 from kingslayer.clusters.packages.unpack import unpack
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.text.extras import CLIENTS
 
 MAIN: Final = "kingslayer.harness.places.engine.main"
-CLIENTS: Final = ("etcd", "nats", "redis", "zookeeper")
-"""The extras with the clients of shipped systems."""
 PYTHON: Final = "3.11"
 SITE: Final = "usr/lib/python3/dist-packages"
 KEEP_HOURS: Final = 7 * 24
@@ -33,6 +35,8 @@ _LABEL: Final = "kingslayer.harness"
 _PACKAGE: Final = Path(release.__file__).parent
 _CPP: Final = Packages("bookworm", ("libstdc++6", "libgcc-s1"))
 """Wheels expect these, and an image that was made of packages lacks them."""
+_FOR_OLD_PYTHON: Final = ("async-timeout>=4.0.3", "typing-extensions>=4.12")
+"""Other packages need these on the image's Python 3.11.2. pip evaluates their markers for the caller's Python."""
 _USED: Final = "numpy msgspec yaml grpc kazoo nats redis"
 """The packages that runs import. Each container would compile them anew."""
 _HINT: Final = "check that pip can reach a package index, and that the Docker engine has 1 GB of free disk space"
@@ -44,7 +48,7 @@ def ensure() -> str:
     Raises:
         ClusterError: a package cannot be fetched, or a build failed.
     """
-    wanted, sources = sorted(requirements()), sorted(_sources())
+    wanted, sources = sorted({*requirements()}), sorted(_sources())
     base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, wanted)])
     tag = _tag(
         "kingslayer-harness", [base.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]
@@ -66,7 +70,8 @@ def ensure() -> str:
         for name in sources:
             (copy := context / "files" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(_PACKAGE / name, copy)
-        compile_it = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {MAIN}'"
+        modules = ", ".join([MAIN, *client_modules()])  # a missing library fails the build, and not a later run
+        compile_it = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {modules}'"
         recipe = f"FROM {base}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {compile_it}\n"
         with engine.connect() as client:
             client.api.prune_images({"dangling": False, "label": _LABEL, "until": f"{KEEP_HOURS}h"})
@@ -81,6 +86,7 @@ def ensure() -> str:
 
 def requirements() -> Iterator[str]:
     """Yield what pip installs: the caller's version of each package, or an older one for the image's Python."""
+    yield from _FOR_OLD_PYTHON
     for line in metadata.requires("kingslayer") or ():
         wanted, _, marker = line.partition(";")
         if not marker or any(f'"{extra}"' in marker for extra in CLIENTS):
@@ -88,6 +94,13 @@ def requirements() -> Iterator[str]:
                 yield f"{wanted.strip()},<={metadata.version(re.split(r'[^-.A-Za-z0-9_]', wanted)[0])}"
             except metadata.PackageNotFoundError:
                 yield wanted.strip()
+
+
+def client_modules() -> list[str]:
+    """Return the module of each client of each built-in server."""
+    servers = (kind for kind in map(resolve_name, SYSTEMS.values()) if issubclass(kind, ServerSystem))
+    files = {f"{kind.name}.{facet.partition('=')[0]}" for kind in servers for facet in kind.clients}
+    return [f"kingslayer.clusters.systems.{file}" for file in sorted(files)]
 
 
 def _sources() -> Iterator[Path]:

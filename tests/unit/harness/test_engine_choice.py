@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from importlib.util import find_spec
 from types import SimpleNamespace
 
 import pytest
@@ -75,3 +76,11 @@ def test_the_image_gets_the_clients_and_no_other_extra():
     assert {"msgspec", "grpcio", "kazoo", "nats-py", "redis"} <= wanted.keys()
     assert not {"mypy", "distributed"} & wanted.keys()
     assert wanted["pytest"].endswith(f"<={pytest.__version__}")
+
+
+def test_the_image_imports_each_client():
+    """Its build names a module for each client, and has what redis needs only on the image's older Python."""
+    modules = image.client_modules()
+    assert all(map(find_spec, modules))
+    assert {name.split(".")[-2] for name in modules} >= {*image.CLIENTS, "redlock", "consul"}
+    assert any(line.startswith("async-timeout") for line in image.requirements())
