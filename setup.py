@@ -4,14 +4,16 @@ An editable installation leaves them plain. `python setup.py build_ext --inplace
 
 KINGSLAYER_REQUIRE_NATIVE=1   fail if a kernel does not compile (CI)
 KINGSLAYER_CHECKED_KERNELS=1  check bounds, and divide integers as Python does: for tests, about a quarter slower
+KINGSLAYER_PURE=1             compile nothing, and build a wheel for every platform
 
-It also writes kingslayer.pth. Everything else about the package is in pyproject.toml.
+It also adds kingslayer.pth, the manual, and the links for a package index. Everything else is in pyproject.toml.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import re
 import runpy
 import shutil
 import sys
@@ -27,10 +29,12 @@ from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
 FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
+LINKS = ("checkers", "clusters", "coordinator", "harness", "nemesis", "reports", "team", "workloads")
 SHARED = Path("src/kingslayer/_kernels/_cython_shared.c")
 """Cython generates this module: its code for arrays. A copy in each kernel would take two thirds of the build."""
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
 CHECKED = os.environ.get("KINGSLAYER_CHECKED_KERNELS") == "1"
+PURE = os.environ.get("KINGSLAYER_PURE") == "1"
 START_UP = (
     'import sys; sys.meta_path.append(type("OldPackagesOfKingslayer", (), {{"is_kingslayers": True, "find_spec": '
     'staticmethod(lambda name, *rest: __import__("kingslayer").forwarding.FINDER.find_spec(name, *rest) '
@@ -73,6 +77,27 @@ def compiled_from(source: Path) -> bool | None:
 def has_compiler() -> bool:
     """Return whether there is the C compiler that Python's own extensions are built with, or the one in $CC."""
     return shutil.which((os.environ.get("CC") or str(sysconfig.get_config_var("CC"))).split()[0]) is not None
+
+
+def require_links() -> None:
+    """Refuse a tree in which the links in src/kingslayer are plain files or missing. Its wheel would lack most code."""
+    if broken := [name for name in LINKS if not (ROOT / "src/kingslayer" / name).is_dir()]:
+        sys.exit(
+            f"error: these entries of src/kingslayer must be symbolic links to folders: {', '.join(broken)}\n"
+            "  hint: install a wheel, or clone with `git clone -c core.symlinks=true`; Windows needs Developer Mode"
+        )
+
+
+def for_index(readme: str, address: str, tag: str) -> str:
+    """Return the README without relative links, which break on an index. Without an address, they become text."""
+
+    def absolute(link: re.Match[str]) -> str:
+        picture, text, target = link.groups()
+        if not address:
+            return "" if picture else text
+        return f"{picture}[{text}]({address}/{'raw' if picture else 'blob'}/{tag}/{target})"
+
+    return re.sub(r"(!?)\[([^][]*)\]\((?!\w+:|#)([^)]+)\)", absolute, readme)
 
 
 class CompileKernels(build_ext):
@@ -122,21 +147,31 @@ class CompileKernels(build_ext):
         return [each for each in self.extensions if each.name in names]
 
 
-class AddStartUp(build_py):
-    """Adds kingslayer.pth to a wheel, and to an editable installation."""
+class AddFiles(build_py):
+    """Adds kingslayer.pth and the manual to a wheel. An editable installation reads the manual in its clone."""
 
     def run(self) -> None:
-        """Copy the sources, and write the file."""
+        """Copy the sources, and write the files."""
         super().run()
         modules = runpy.run_path(str(ROOT / "src/kingslayer/compat/old_names.py"))["MODULES"]
         folder = Path(self.get_finalized_command("install").install_lib if self.editable_mode else self.build_lib)
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "kingslayer.pth").write_text(START_UP.format(names=[name for name in modules if "." not in name]))
+        for page in () if self.editable_mode else ROOT.glob("docs/**/*.md"):
+            copy = folder / "kingslayer" / page.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(page, copy)
 
 
 if __name__ == "__main__":
+    require_links()
+    release = runpy.run_path(str(ROOT / "src/kingslayer/release.py"))
+    address = release["ADDRESS"]
     setup(
-        cmdclass={"build_ext": CompileKernels, "build_py": AddStartUp},
+        long_description=for_index((ROOT / "README.md").read_text("utf-8"), address, f"v{release['VERSION']}"),
+        long_description_content_type="text/markdown",
+        project_urls={"Source": address, "Issues": f"{address}/issues"} if address else {},
+        cmdclass={"build_ext": CompileKernels, "build_py": AddFiles},
         ext_modules=[
             Extension(
                 module_of(source),
@@ -146,5 +181,6 @@ if __name__ == "__main__":
                 optional=not REQUIRED,
             )
             for source in (SHARED, *kernels())
+            if not PURE
         ],
     )

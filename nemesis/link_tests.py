@@ -21,7 +21,10 @@ SIGMAS: Final = 5.0
 TOLERANCE_MS: Final = 0.5
 SETTLE_S: Final = 0.03
 
-HINT = "the nodes' kernel may lack a module that this fault needs (xt_NFQUEUE, xt_statistic): see docs/nemeses.md"
+HINT = (
+    "the nodes' kernel may lack a module that this fault needs (xt_NFQUEUE, xt_statistic): "
+    "see `kingslayer docs nemeses`"
+)
 
 Link = tuple[str, str]
 """A directed link: who sends, and who receives."""

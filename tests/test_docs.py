@@ -31,6 +31,7 @@ from kingslayer.harness.batch import campaign, search
 from kingslayer.harness.batch.night import run as night
 from kingslayer.harness.batch.night.known import read_known
 from kingslayer.harness.batch.night.plan import Night, read_toml, series_of
+from kingslayer.harness.cli import manual
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
@@ -47,7 +48,7 @@ from kingslayer.team.cli import actions
 from kingslayer.team.commands import commands as team_commands
 from kingslayer.team.holds import guard
 from kingslayer.team.service import places
-from tests.source import ROOT, product_files
+from tests.source import ROOT, parsed, product_files
 from tests.type_check import assert_typed
 
 NODES = ["n1", "n2", "n3"]
@@ -323,6 +324,26 @@ def test_links_lead_somewhere(page: Path) -> None:
             file = (page.parent / name).resolve() if name else page
             assert file.exists(), target
             assert not anchor or anchor in anchors(file), target
+
+
+def test_messages_name_pages_by_the_command_that_prints_them() -> None:
+    """Somebody without a clone has no folder docs. Docstrings may name its files."""
+    texts = [path.read_text() for path in ROOT.glob("harness/new_*/*.in")]
+    texts += [" ".join((command.help or "").split()) for command in cli.commands.values()]
+    for path in product_files():
+        nodes = list(ast.walk(parsed(path)))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        texts += [str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
+    assert [text for text in texts if re.search(r"\bdocs/[\w/-]+\.md", text)] == []
+    assert set(re.findall(r"`kingslayer docs ([^`]+)`", "\n".join(texts))) <= manual.pages().keys()
+
+
+def test_the_command_prints_only_pages() -> None:
+    """It lists them, takes the target of a link, and refuses any other file."""
+    listed, page, other = (CliRunner().invoke(cli, ["docs", *words]) for words in ([], ["team.md#x"], ["../../README"]))
+    assert "how-to-night" in listed.output
+    assert page.output == (ROOT / "docs/team.md").read_text()
+    assert other.exception.exit_code == 2
 
 
 def test_named_files_exist() -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import runpy
 import subprocess
 import sys
 import tarfile
@@ -13,12 +15,14 @@ from typing import NamedTuple
 
 import pytest
 
+from kingslayer.clusters.cache import locked
 from tests.source import FOLDERS, KERNEL, ROOT
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow
 
 BUILD_FILES = {"LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "pyproject.toml", "setup.cfg", "setup.py"}
+MANUAL = {str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")}
 
 
 class Built(NamedTuple):
@@ -30,19 +34,27 @@ class Built(NamedTuple):
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Built:
-    """Build both archives as a release does, without a C compiler; `make setup` covers compiled kernels."""
-    folder = tmp_path_factory.mktemp("built")
-    # Building leaves files in its tree, so it gets a copy.
-    argv = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
+    """Build the sdist and the pure wheel as a release does, once a session; `make setup` covers compiled kernels."""
+    own = tmp_path_factory.getbasetemp()
+    shared = own.parent if "PYTEST_XDIST_WORKER" in os.environ else own  # the first worker builds for all
+    with locked(shared / "archives.lock"):
+        if not (out := shared / "archives").exists():
+            tree = copy_of_tree(tmp_path_factory.mktemp("built"))
+            argv = [sys.executable, "-m", "build", "--no-isolation"]
+            subprocess.run(argv, cwd=tree, check=True, env={**os.environ, "KINGSLAYER_PURE": "1"})
+            (tree / "dist").rename(out)
+    (wheel,), (source,) = out.glob("*-py3-none-any.whl"), out.glob("*.tar.gz")
+    return Built(wheel, source)
+
+
+def copy_of_tree(folder: Path) -> Path:
+    """Return a copy of the project in a folder. Building leaves files in its tree."""
+    argv = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z", ":!tests/released"]
     names = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split("\0")
     there = "\n".join(name for name in names if name and os.path.lexists(ROOT / name))
     copy = 'mkdir tree && tar --create --directory "$0" --files-from - | tar --extract --directory tree'
     subprocess.run(["sh", "-c", copy, str(ROOT)], cwd=folder, input=there, text=True, check=True)
-    env = {name: value for name, value in os.environ.items() if name != "KINGSLAYER_REQUIRE_NATIVE"}
-    argv = [sys.executable, "-m", "build", "--no-isolation", "--outdir", "out", "tree"]
-    subprocess.run(argv, cwd=folder, check=True, capture_output=True, env={**env, "CC": "/nonexistent/cc"})
-    (wheel,), (source,) = (folder / "out").glob("*.whl"), (folder / "out").glob("*.tar.gz")
-    return Built(wheel, source)
+    return folder / "tree"
 
 
 def package_files() -> set[str]:
@@ -56,17 +68,52 @@ def test_the_wheel_holds_one_package(built: Built) -> None:
     """A wheel has `kingslayer/`, its metadata and the file for old names, and no other importable name."""
     names = set(zipfile.ZipFile(built.wheel).namelist())
     metadata = {name for name in names if ".dist-info/" in name}
-    assert names - metadata == package_files() | {"kingslayer.pth"}
+    assert names - metadata == package_files() | {"kingslayer.pth", *(f"kingslayer/{page}" for page in MANUAL)}
     assert {"LICENSE", "entry_points.txt", "METADATA"} <= {Path(name).name for name in metadata}
 
 
 def test_the_source_archive_adds_only_build_files(built: Built) -> None:
-    """The source archive holds the package, what builds it, README and licence: no tests and no benchmarks."""
+    """The source archive holds the package, what builds it, manual and licence: no tests and no benchmarks."""
     with tarfile.open(built.source) as archive:
         names = {member.name.partition("/")[2] for member in archive if member.isfile()}
     others = {name for name in names if not name.startswith("src/") or ".egg-info/" in name}
     assert {name.removeprefix("src/") for name in names - others} == package_files()
-    assert {name for name in others if ".egg-info/" not in name} <= BUILD_FILES
+    assert {name for name in others if ".egg-info/" not in name} <= BUILD_FILES | MANUAL
+
+
+def test_a_plain_installation_has_the_default_client(built: Built) -> None:
+    """The metadata require grpcio without an extra, keep the extra `etcd`, and have no link into a clone."""
+    with zipfile.ZipFile(built.wheel) as wheel:
+        text = wheel.read(next(name for name in wheel.namelist() if name.endswith("/METADATA"))).decode()
+    assert re.search(r"^Requires-Dist: grpcio[^;\n]*$", text, re.MULTILINE)
+    assert "Provides-Extra: etcd" in text
+    assert re.findall(r"\]\((?!https:|#).*", text) == []
+
+
+def test_links_lead_to_the_public_address() -> None:
+    """Once there is an address, the description on a package index links to the files of the release's tag."""
+    for_index = runpy.run_path(str(ROOT / "setup.py"))["for_index"]
+    links = for_index("[a](a.md#b) ![c](c.png) [d](https://d.invalid)", "URL", "v1").split()
+    assert links == ["[a](URL/blob/v1/a.md#b)", "![c](URL/raw/v1/c.png)", "[d](https://d.invalid)"]
+
+
+def test_a_clone_without_links_is_refused(tmp_path: Path) -> None:
+    """With core.symlinks=false, git writes each link as a file, and a wheel would lack those packages."""
+    tree = copy_of_tree(tmp_path)
+    for name in FOLDERS:
+        (tree / KERNEL / name).unlink()
+        (tree / KERNEL / name).write_text(f"../../{name}")
+    argv = [sys.executable, "-m", "build", "--no-isolation", "--wheel"]
+    done = subprocess.run(argv, cwd=tree, capture_output=True, text=True, check=False)
+    assert done.returncode
+    assert gives(done.stdout + done.stderr, "core.symlinks", *FOLDERS)
+
+
+def test_a_build_needs_no_compiler(tmp_path: Path) -> None:
+    """The kernels then stay plain Python."""
+    env = {**os.environ, "CC": "/nonexistent/cc", "KINGSLAYER_REQUIRE_NATIVE": ""}
+    subprocess.run([sys.executable, "setup.py", "build_ext"], cwd=copy_of_tree(tmp_path), env=env, check=True)
+    assert not list(tmp_path.rglob("*.so"))
 
 
 OWN_SYSTEM = """
@@ -112,8 +159,9 @@ def project(built: Built, tmp_path_factory: pytest.TempPathFactory) -> Path:
         (["python", "-m", "pytest"], "1 passed, 1 skipped"),
         (["python", "-m", "pytest", "--cluster=3", "--cluster-system=memory"], "2 passed"),
         (["kingslayer", "run", "own_system:Ours", "--nodes", "3", "--time-limit", "1"], "VALID"),
+        (["kingslayer", "docs", "how-to-night"], "[[runs]]"),
     ],
-    ids=["plain pytest", "pytest --cluster", "kingslayer run"],
+    ids=["plain pytest", "pytest --cluster", "kingslayer run", "kingslayer docs"],
 )
 def test_it_works_beside_packages_of_the_same_names(project: Path, argv: list[str], said: str) -> None:
     """The user's own `harness`, `reports` and so on are theirs, and kingslayer does not use them."""
@@ -140,7 +188,7 @@ except ModuleNotFoundError:
 
 
 @pytest.mark.parametrize("editable", [False, True], ids=["wheel", "editable"])
-def test_old_packages_are_a_last_resort(built: Built, project: Path, editable: bool, tmp_path: Path) -> None:
+def test_old_packages_are_a_last_resort(project: Path, editable: bool, tmp_path: Path) -> None:
     """`import checkers` needs no `import kingslayer` first, and a user's folder without __init__.py stays theirs."""
     python = project / ".venv/bin/python"
     if editable:
@@ -148,7 +196,7 @@ def test_old_packages_are_a_last_resort(built: Built, project: Path, editable: b
         python, (packages,) = tmp_path / ".venv/bin/python", tmp_path.glob(".venv/lib/python*/site-packages")
         (packages / "libraries.pth").write_text(str(Path(pytest.__file__).parents[1]))
         options = ["--quiet", "--no-deps", "--no-index", "--no-build-isolation", "--ignore-installed", "--editable"]
-        subprocess.run([python, "-m", "pip", "install", *options, built.wheel.parents[1] / "tree"], check=True)
+        subprocess.run([python, "-m", "pip", "install", *options, copy_of_tree(tmp_path)], check=True)
     (tmp_path / "reports").mkdir()
     (tmp_path / "reports/mine.py").write_text('whose = "the user\'s"')
     done = subprocess.run([python, "-c", OLD_IMPORTS], cwd=tmp_path, capture_output=True, text=True, check=False)

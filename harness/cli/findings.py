@@ -58,7 +58,7 @@ def shrink(
     to reproduce the anomaly. Finally it saves the reduced run as a pytest test.
 
     If the anomaly cannot be reproduced, no test is written, and the exit code is 3. If you press Ctrl-C, the command
-    writes a test for the best reproduction that it has found so far. See docs/how-to-shrink.md.
+    writes a test for the best reproduction that it has found so far. See `kingslayer docs how-to-shrink`.
 
     \b
     Example:

@@ -16,7 +16,7 @@ import click
 
 from kingslayer.harness.cli import completion, output
 from kingslayer.platforms import print_utf8
-from kingslayer.release import VERSION
+from kingslayer.release import REPORT_IT, VERSION
 from kingslayer.text.printable import one_line
 from kingslayer.text.terminal import say
 
@@ -50,6 +50,7 @@ _SECTIONS: Final = {
     "Add your own system": {"new": ".new:new", "try": ".trial:trial"},
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
     "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
+    "Read the manual": {"docs": ".manual:docs"},
     "Coordinate agents": {"team": "kingslayer.team.cli.main:team"},
 }  # fmt: skip
 _COMMANDS = _Commands({name: home for section in _SECTIONS.values() for name, home in section.items()})
@@ -133,7 +134,7 @@ def run_command() -> int:
         with tempfile.NamedTemporaryFile("w", prefix="kingslayer-crash-", suffix=".txt", delete=False) as file:
             traceback.print_exc(file=file)
         what = f"a bug in kingslayer: {type(error).__name__}: {error}"
-        return _fail(errors.InternalError(what, f"please report it with {file.name}"))
+        return _fail(errors.InternalError(what, f"{REPORT_IT} with {file.name}"))
 
 
 def _fail(error: HarnessError) -> int:

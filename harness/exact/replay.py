@@ -31,6 +31,7 @@ from kingslayer.harness.subjects.cluster.criteria import criteria
 from kingslayer.history.op import END, RUN, Op
 from kingslayer.options.config import RunRecord
 from kingslayer.options.limits import cut
+from kingslayer.release import REPORT_IT
 
 PARTS: Final = {
     "kernel": "the guest's kernel",
@@ -208,7 +209,7 @@ def _parted(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: b
         return UsageError(what, "the run used another version of QEMU; do a new run with --exact")
     return InternalError(
         what,
-        "this is a bug in kingslayer, not in the system; please report it, and attach the file from `kingslayer "
+        f"this is a bug in kingslayer, not in the system; {REPORT_IT}, and attach the file from `kingslayer "
         "export RUN --to exact`",
     )
 

@@ -56,4 +56,4 @@ class RunShipped(RunWorkload):
         notes = [(each.kind, explanation(each, result.record.config, result.history)) for each in summary.anomalies]
         if summary.interrupted or not notes or not all(note for _, note in notes):
             return ""
-        return f"known, see docs/findings.md: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"
+        return f"known, see `kingslayer docs findings`: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"

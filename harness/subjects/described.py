@@ -37,7 +37,7 @@ from kingslayer.options.settings_files import read_toml
 from kingslayer.platforms.needs import require_linux
 from kingslayer.text.quoting import command_line
 
-PAGE: Final = "docs/how-to-programs.md"
+PAGE: Final = "`kingslayer docs how-to-programs`"
 COUNT: Final = 3
 """The number of workers by default. A program may be as heavy as a JVM."""
 

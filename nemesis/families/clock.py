@@ -36,7 +36,7 @@ TOLERANCE_NS: Final = 2_000_000
 
 HINT = (
     "the node may lack permission to trace its server (CAP_SYS_PTRACE), "
-    "or its CPU may be unsupported: see docs/nemeses.md"
+    "or its CPU may be unsupported: see `kingslayer docs nemeses`"
 )
 WARNING = (
     "CLOCK_MONOTONIC is skewed. The kernel still waits by the real clock, so programs that wait until a certain time "

@@ -16,7 +16,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
 from kingslayer.options.settings_files import read_toml
 
-HINT: Final = "docs/scenarios.md shows the format"
+HINT: Final = "`kingslayer docs scenarios` shows the format"
 FILES: Final = {path.stem: path for path in sorted(Path(__file__).parent.glob(f"*{SUFFIX}"))}
 """The scenarios that come with kingslayer, by name."""
 

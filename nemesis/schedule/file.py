@@ -40,7 +40,9 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
     Raises:
         UsageError: the file cannot be read, or a step is not possible. The message names the file and the mistake.
     """
-    schedule = read_json(path, _Schedule, "give the schedule.json of a stored run; docs/reference.md shows the format")
+    schedule = read_json(
+        path, _Schedule, "give the schedule.json of a stored run; `kingslayer docs reference` shows the format"
+    )
     check_count(len(schedule.steps))
     steps = sorted(schedule.steps, key=lambda step: step.start_s)
     if len({step.fault for step in steps}) < len(steps):

@@ -27,7 +27,7 @@ from kingslayer.options.settings_files import read_toml
 SUFFIX: Final = ".toml"
 ALL: Final = "all"
 WEIGHT_MAX: Final = 1000
-HINT: Final = "docs/how-to-schedule.md describes the format of schedule files"
+HINT: Final = "`kingslayer docs how-to-schedule` describes the format of schedule files"
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -151,7 +151,9 @@ class SimulatedNode(MemoryNode):
     def misused(self, what: str, instead: str) -> None:
         """See process.Machine."""
         if not self._misuse.done():
-            self._misuse.set_result(ContractError(f"{self.name}: {what}", f"use {instead} (docs/how-to-simulate.md)"))
+            self._misuse.set_result(
+                ContractError(f"{self.name}: {what}", f"use {instead} (`kingslayer docs how-to-simulate`)")
+            )
 
     def _become(self, state: str) -> None:
         if self._process and state == "dead":

@@ -58,7 +58,7 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
         raise ContractError(f"{name} cannot be simulated: {error.msg} at {where}", "correct that line") from None
     if ENTRY not in module:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
-        raise ContractError(message, "docs/how-to-simulate.md shows an example")
+        raise ContractError(message, "`kingslayer docs how-to-simulate` shows an example")
     try:
         inspect.signature(module[ENTRY]).bind(arguments, {})
     except TypeError:

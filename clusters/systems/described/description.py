@@ -167,7 +167,7 @@ def read_description(file: str) -> Description:
     Raises:
         UsageError: it cannot be read, is not TOML, or has a wrong key.
     """
-    content = read_toml(Path(file), dict[str, Any], "docs/how-to-describe.md shows such a file")
+    content = read_toml(Path(file), dict[str, Any], "`kingslayer docs how-to-describe` shows such a file")
     if "workers" in content:
         raise UsageError(
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"

@@ -31,7 +31,8 @@ LAST_WORDS_S: Final = 0.5
 _NO_FILE: Final = re.compile(r"no such file or directory", re.IGNORECASE)
 
 PROTOCOL: Final = (
-    "print one JSON line for each request, and everything else to stderr: see docs/reference-client-program.md"
+    "print one JSON line for each request, and everything else to stderr: "
+    "see `kingslayer docs reference-client-program`"
 )
 
 

@@ -13,7 +13,7 @@ from kingslayer.api.errors import UsageError
 
 T = TypeVar("T", bound=msgspec.Struct)
 
-PAGE = "docs/reference-description.md"
+PAGE = "`kingslayer docs reference-description`"
 _TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", "object": "a table", "array": "a list"}
 
 

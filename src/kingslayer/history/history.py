@@ -349,7 +349,9 @@ class History:
         what = f"the {event.type} event of the operation `{event.f}` has a malformed value"
         message = f"{self.source}: event {event.index}: {what}: {shown}"
         return HistoryError(
-            message, "did you choose the right model? docs/reference-models.md shows the values that each model expects"
+            message,
+            "did you choose the right model? `kingslayer docs reference-models` "
+            "shows the values that each model expects",
         )
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:

@@ -299,5 +299,7 @@ def _raise_malformed(data: bytes, start: int, path: Path) -> None:
                 _DECODER.decode(line)
         except _MALFORMED as error:
             message = f"{path}:{number}: this line is not a valid history event: {error}"
-            raise HistoryError(message, "docs/reference.md shows the format; all earlier lines are intact") from error
+            raise HistoryError(
+                message, "`kingslayer docs reference` shows the format; all earlier lines are intact"
+            ) from error
     raise AssertionError("a chunk of the history failed to decode, although each of its lines decodes on its own")

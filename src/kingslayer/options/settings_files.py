@@ -47,7 +47,9 @@ def describes_workers(system: str) -> bool:
         UsageError, HistoryError: as `read_toml`.
     """
     is_file = system.endswith(".toml") and Path(system).is_file()
-    return is_file and "workers" in read_toml(Path(system), dict[str, Any], "docs/how-to-describe.md shows such a file")
+    return is_file and "workers" in read_toml(
+        Path(system), dict[str, Any], "`kingslayer docs how-to-describe` shows such a file"
+    )
 
 
 def read_json(path: Path, kind: type[T], hint: str = "") -> T:

@@ -79,7 +79,7 @@ def test_the_suite_passes_with_a_known_finding(pytester, monkeypatch):
     cluster += ("--cluster-option=bug=stale-reads", "-k", "register and not (txn or scenario)", "-rx")
     result = pytester.runpytest(*cluster)
     assert (result.ret, result.parseoutcomes()["xfailed"]) == (0, 1)
-    result.stdout.fnmatch_lines(["KNOWN *report.html", "XFAIL*known, see docs/findings.md: *as everybody knows*"])
+    result.stdout.fnmatch_lines(["KNOWN *report.html", "XFAIL*known*docs findings*as everybody knows*"])
     mine = pytester.makepyfile("def test_register(run_workload): run_workload()")
     assert pytester.runpytest(*cluster).parseoutcomes()["failed"] == 1
     mine.unlink()

@@ -1,0 +1,38 @@
+"""The command `kingslayer docs`, to which hints refer. It needs no clone and no network."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from kingslayer import release
+from kingslayer.text.terminal import say
+
+
+def pages() -> dict[str, Path]:
+    """Return the pages of the manual by name. A wheel has them in the package, and a clone beside src."""
+    package = Path(release.__file__).parent
+    folder = package / "docs" if (package / "docs").is_dir() else package.parents[1] / "docs"
+    return {path.relative_to(folder).with_suffix("").as_posix(): path for path in sorted(folder.rglob("*.md"))}
+
+
+@click.command("docs")
+@click.argument("page", required=False)
+def docs(page: str | None) -> None:
+    """Print a page of the manual, or list the pages.
+
+    PAGE is a name such as how-to-night, or the target of a link in another page.
+    """
+    from kingslayer.api.errors import UsageError
+
+    known = pages()
+    if page is None:
+        for name, path in known.items():
+            if "/" not in name or path.stem == "README":
+                say(f"{name:26}{path.read_text('utf-8').splitlines()[0].lstrip('# ')}")
+        return
+    name = page.partition("#")[0].removeprefix("../").removeprefix("docs/").removesuffix(".md")
+    if not (found := known.get(name) or known.get(f"anomalies/{name}")):
+        raise UsageError(f"the manual has no page {page!r}", "`kingslayer docs` lists the pages")
+    say(found.read_text("utf-8").rstrip())
