@@ -121,6 +121,42 @@ HUNT = (
     "hunt memory --workload txn-register,bank --option bug=txn-own-writes-unseen --nodes 3 --concurrency 3 --rate 10 "
     "--time-limit 4 --jobs 1 --seed 1 --store hunts"
 )
+SCENARIO = """\
+[scenario]
+mistake = "A leader that returns from a crash believes that it still leads."
+reaches = "a new leader is elected while the old one is dead"
+new_leaders = 1
+
+[[fault]]
+kind = "kill"
+at = 0
+lasts = 2
+params = { nodes = ["old-leader"] }
+"""
+SIMULATED = "run coordinator --backend simulated --nodes 3 --concurrency 4 --rate 15 --time-limit 6 --seed 1"
+SCENARIOS = {
+    "scenario-valid": "--nemesis leader-wakes-alone",
+    "scenario-own-valid": "--nemesis scenario.toml",
+    "scenario-invalid": "--nemesis blackout --option bug=ack-before-flush --rate 40",
+}
+CANDIDATES = """\
+[workers]
+check = "leader"
+program = ["sh", "-c", "exec 9>lock; flock 9; echo leading; exec sleep 600"]
+count = 2
+faults = "kill"
+timeout = 1
+"""
+SUBMITS = """\
+[workers]
+check = "jobs"
+program = "./worker --redis {address}"
+submit = "./enqueue --redis {address} {job}"
+promises = ["at least once"]
+
+[server]
+command = "redis-server --port {port} --dir {folder}"
+"""
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -306,6 +342,44 @@ def shrunk():
     subprocess.run([KINGSLAYER, "shrink", "runs/txn-register-invalid/1", "--minutes=0.2", "--jobs=1"], check=True)
 
 
+def scenarios():
+    """Write runs of two built-in scenarios, and of one from a file."""
+    Path("scenario.toml").write_text(SCENARIO)
+    for name, words in SCENARIOS.items():
+        assert kingslayer(f"{SIMULATED} {words}") == name.endswith("invalid"), name
+        keep(name)
+
+
+def episodes():
+    """Write the test that `shrink` makes of an anomaly that needs a fault."""
+    Path("episodes").mkdir()
+    with chdir("episodes"):
+        words = "--option bug=ack-before-flush --nemesis power --interval 2 --time-limit 20 --rate 50"
+        assert kingslayer(f"{SIMULATED} {words}") == 1
+        subprocess.run([KINGSLAYER, "shrink", "store/latest", "--minutes=2", "--jobs=1"], check=True)
+        shutil.rmtree("store")
+        assert any("[episode]" in path.read_text() for path in Path("regressions").iterdir())
+
+
+def programs():
+    """Write descriptions of worker programs, and a run of the one that needs only a shell."""
+    Path("programs").mkdir()
+    for name in ("curator/latch.toml", "etcd_go/mutex.toml"):
+        shutil.copy(CHECKOUT / "examples/libraries" / name, "programs")
+    Path("programs/jobs.toml").write_text(SUBMITS)
+    Path("programs/flock.toml").write_text(CANDIDATES)
+    subprocess.run([KINGSLAYER, "run", "programs/flock.toml", "--seed=1"], check=True)
+    os.unlink("programs/lock")
+    keep("programs-valid")
+
+
+def exact():
+    """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
+    words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
+    subprocess.run([KINGSLAYER, *words.split()], check=True)
+    keep("exact-valid")
+
+
 def seal():
     """Remove what can be made again and what names this machine, and write the checksums of the rest."""
     shutil.rmtree("store", ignore_errors=True)
@@ -326,6 +400,7 @@ def seal():
 if __name__ == "__main__":
     Path(sys.argv[1]).mkdir(exist_ok=True)
     os.chdir(sys.argv[1])
-    parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk seal"
+    parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
+    parts += " scenarios episodes programs exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

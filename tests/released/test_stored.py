@@ -21,14 +21,16 @@ import pytest
 
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
+from kingslayer.harness.exact import replay
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.described import Described
 from kingslayer.nemesis.schedule import file as schedules
 from tests.released import record
 from tests.released.plans import planned
 from tests.released.record import kingslayer
 
 HERE = Path(__file__).parent
-V0_1, V0_2 = HERE / "c82282b", HERE / "3372335"
+V0_1, V0_2, V0_3 = HERE / "c82282b", HERE / "3372335", HERE / "b72c505"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -105,7 +107,9 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
     assert ["killed" in reason for reason in summary.reasons] == [True] * bool(gone)
 
 
-@pytest.mark.parametrize("name", [name for name in RUNS if re.search("invalid|maelstrom|coord|points|server", name)])
+@pytest.mark.parametrize(
+    "name", [name for name in RUNS if re.search("invalid|maelstrom|coord|points|server|own|programs|exact", name)]
+)
 def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
     """`report` shows the stored verdict, and `export` writes the history."""
     monkeypatch.chdir(shutil.copytree(RUNS[name], tmp_path / "run"))
@@ -173,7 +177,29 @@ def test_a_described_server_runs(tmp_path):
     subprocess.run([record.KINGSLAYER, *words.split()], cwd=folder, check=True)
 
 
-@every_release
+@pytest.mark.parametrize("name", record.SCENARIOS)
+def test_a_scenario_plays_the_same_run(name, tmp_path, monkeypatch):
+    """A built-in scenario and a user's file give the operations and faults of the stored run."""
+    monkeypatch.chdir(tmp_path)
+    shutil.copy(V0_3 / "scenario.toml", tmp_path)
+    assert kingslayer(f"{record.SIMULATED} {record.SCENARIOS[name]}") == name.endswith("invalid")
+    assert holds(record.course("store/latest"), record.course(RUNS[f"b72c505-{name}"]))
+
+
+@pytest.mark.parametrize("path", sorted(HERE.glob("*/programs/*.toml")), ids=lambda path: path.stem)
+def test_a_description_of_workers_opens(path):
+    """Each key is accepted; an unknown one would be an error."""
+    assert Described(str(path), {}, str).check == tomllib.loads(path.read_text())["workers"]["check"]
+
+
+def test_an_exact_run_opens_for_a_replay():
+    """Each field of exact.json is read, with the job for the guest. The disk images are too large to keep here."""
+    stored = replay.read(folder := RUNS["b72c505-exact-valid"])
+    assert holds(as_json(stored.inputs), stored_json(folder / "exact.json"))
+    assert stored.job.config.seed == stored.record.config.seed
+
+
+@pytest.mark.parametrize("release", [V0_1, V0_2, V0_3], ids=lambda folder: folder.name)
 def test_an_interrupted_night_resumes(release, tmp_path, monkeypatch):
     """The night does only its last runs, in its own folder, and known.toml covers the finding."""
     monkeypatch.chdir(shutil.copytree(release / "night", tmp_path / "night"))
@@ -214,6 +240,7 @@ def test_an_interrupted_hunt_resumes(tmp_path, monkeypatch):
         ("c82282b/regressions", "internal contradiction"),
         ("3372335/regressions", "internal contradiction"),
         ("3372335/libraries", "double grant"),
+        ("b72c505/episodes", "two leaders in one term"),
     ],
 )
 def test_a_shrunk_test_finds_its_anomaly(name, kind, tmp_path):
