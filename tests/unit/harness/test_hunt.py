@@ -196,7 +196,9 @@ def test_catch_ups_are_repeated_on_three_nodes():
 def test_only_what_is_promised_is_chosen():
     """NATS flushes if it can, and has no power failure if it cannot. Redis has no failover, unless the user asks."""
     values = {"backend": "netns"}
-    new, old, redis = (Chooser(Hunt(name, values=values), Place(1)) for name in ("nats", "nats:2.9.10", "redis:7.0.15"))
+    new, old, redis = (
+        Chooser(Hunt(name, values=values), Place(1)) for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
+    )
     configs = [new.choose(1, number, Path()).config for number in range(6)]
     assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
     assert {"log", "queue"} <= {*new.workloads} - {*redis.workloads}
