@@ -18,19 +18,20 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from kingslayer.platforms.signals import STOPPING
-from tests import failed_runs
+from tests import failed_runs, seeds
 from tests.same_host import SESSION, SameHost
 
 MARKED_FILES = {"slow": ("contract/*", "pages/*", "simulated/*", "unit/harness/test_*_runs.py"), "soak": ("soak/*",)}
 """Every test in these files has the mark."""
 
 SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
-settings.register_profile("gate", max_examples=50, deadline=None, derandomize=True, suppress_health_check=SLOW)
+settings.register_profile("gate", max_examples=25, deadline=None, derandomize=True, suppress_health_check=SLOW)
 settings.register_profile("mutants", max_examples=100, deadline=None, derandomize=True, suppress_health_check=SLOW)
 settings.register_profile("soak", max_examples=1000, deadline=None, derandomize=False, suppress_health_check=SLOW)
 settings.register_profile("fuzz", max_examples=100_000, deadline=None, suppress_health_check=SLOW)
 settings.load_profile("gate")
 os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin in every process that imports numpy
 
 # `&` in a script and nohup ignore these signals. The commands that tests end with them would inherit that.
 for number in STOPPING:
@@ -39,14 +40,16 @@ for number in STOPPING:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options of `make soak`."""
+    """Add the options that the Makefile uses."""
     parser.addoption("--soak", action="store_true", help="run the tests that the gate leaves out, and print rates")
+    parser.addoption("--costs", type=int, default=0, metavar="N", help="print the N files that took most CPU time")
     parser.addoption("--rounds", type=int, default=1, help="with --soak: how often each test runs")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Add the fixture `wording`, keep the runs of failed tests, and check that the session leaves the host clean."""
     config.pluginmanager.import_plugin("tests.wording")
+    config.pluginmanager.import_plugin("tests.costs")
     config.pluginmanager.register(failed_runs)
     config.pluginmanager.import_plugin("tests.chance")
     config.pluginmanager.import_plugin("tests.soak.rates" if config.getoption("soak") else "tests.gate")
@@ -64,6 +67,7 @@ def inner_sessions_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.mktemp("in", numbered=False)))
+        patch.setenv("PYTEST_ADDOPTS", "-p no:hypothesispytest -p no:anyio")  # they take a second to load
         yield
 
 
@@ -75,13 +79,17 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000)
         gc.enable()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of slow files, and those in tests/soak."""
+    """Mark the tests of slow files, those in tests/soak, and the further seeds of a test."""
     for mark in marks_of(item.path):
         item.add_marker(mark)
+    for values in ([*mark.args[1]] for mark in item.iter_markers("parametrize") if mark.args[0] == "seed"):
+        if item.callspec.params["seed"] in values[min(seeds.GATE_SEEDS, (len(values) + 1) // 2) :]:
+            item.add_marker("soak")
 
 
 @functools.cache
@@ -96,7 +104,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     chosen, others = [], []
     for item in items:
         soaks = item.get_closest_marker("soak") is not None
-        draws = is_hypothesis_test(getattr(item, "obj", None))
+        draws = is_hypothesis_test(getattr(item, "obj", None)) or hasattr(getattr(item, "module", None), "seed_count")
         wanted = soaks or draws if config.getoption("soak") else not soaks
         (chosen if wanted else others).append(item)
     config.hook.pytest_deselected(items=others)

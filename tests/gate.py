@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
+from hypothesis.internal.conjecture import providers
 
 from kingslayer.harness.run.judge import CRASH_LOG
 
@@ -24,6 +25,14 @@ def no_downloads() -> Iterator[None]:
         for name, value in {"http_proxy": proxy, "https_proxy": proxy, "no_proxy": LOCAL}.items():
             patch.setenv(name, value)
             patch.setenv(name.upper(), value)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def same_examples() -> Iterator[None]:
+    """Keep Hypothesis from parsing all imported modules for constants: examples would depend on the tests before."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
         yield
 
 

@@ -9,9 +9,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import chdir
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
+from click.testing import CliRunner
+
+from kingslayer.harness.cli.main import run_command
 from tests.contract.local_node import LocalNode
 
 PATIENCE_S = 90.0
@@ -47,8 +52,12 @@ class Shell:
         return self.type(shlex.join(["kingslayer", "team", *words]), output)
 
     def run(self, *words: str) -> Said:
-        """Run a command to its end."""
+        """Run a command to its end. One that starts no program runs in this process, which saves its imports."""
         argv = ["kingslayer", "team", *words]
+        if not {"--", "serve", "mcp"} & {*words}:
+            with chdir(self.folder), patch("sys.argv", argv), CliRunner().isolation(env=self.environment) as streams:
+                code = run_command()
+                return Said(code, *(stream.getvalue().decode() for stream in streams[:2]))
         options: Any = {"cwd": self.folder, "env": self.environment, "capture_output": True, "text": True}
         done = subprocess.run(argv, timeout=PATIENCE_S, check=False, **options)
         return Said(done.returncode, done.stdout, done.stderr)

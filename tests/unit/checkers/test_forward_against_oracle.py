@@ -19,6 +19,7 @@ from kingslayer.checkers.linearizability.operations import Interval
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER, semaphore
 from kingslayer.compat.plain_kernel import plain
 from kingslayer.history.history import History
+from tests.seeds import seed_count
 from tests.unit.checkers.brute_force import is_linearizable
 from tests.unit.checkers.intervals import in_columns, split
 from tests.unit.checkers.model_specs import (
@@ -34,7 +35,7 @@ from tests.unit.checkers.object_specs import AppendSpec, CounterSpec, MutexSpec,
 from tests.unit.checkers.random_histories import small_history as register_history
 
 _BATCH = 500
-_BATCHES = 3
+_BATCHES = seed_count(3, gate=1)
 
 OBJECTS: dict[str, tuple[Model, Spec]] = {
     "multi-register": (MODELS["multi-register"], MultiRegisterSpec()),

@@ -10,6 +10,7 @@ from types import ModuleType
 import pytest
 
 from kingslayer.checkers import _kernels
+from tests.seeds import seed_count
 from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.intervals import split
 from tests.unit.checkers.test_forward_against_oracle import OBJECTS, REGISTERS, Case, agree, case_of, narrow
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.soak  # like `make mutants`, it tests the tests
 _LAYERS = ("configs", "steps", "frontier", "moves", "forward")
 NAMES = [*REGISTERS, *OBJECTS]
 _BATCH = 200
-_BATCHES = 40
+_BATCHES = seed_count(40, gate=1)
 
 BROKEN = {
     "what changes nothing is not owed": (

@@ -13,6 +13,7 @@ from kingslayer.checkers.elections.belief import OneBeliever
 from kingslayer.checkers.locks.holders import OneHolder
 from kingslayer.checkers.locks.outcomes import Outcomes
 from kingslayer.checkers.tasks.delivery import Delivery, Succession
+from tests.seeds import examples
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
 
@@ -80,7 +81,7 @@ def test_a_lost_task() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from(["ok", "info"]), st.sampled_from(["ok", "info", ""])), max_size=4))
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 def test_delivery_agrees_with_a_search(outcomes: list[tuple[str, str]]) -> None:
     """A task is lost exactly if no choice of tasks for the claims of unknown outcome empties the queue."""
     ops = [Did("submit", str(n), None, pair[0], None, 0, 1) for n, pair in enumerate(outcomes)]
@@ -107,7 +108,7 @@ def test_a_stuck_lock() -> None:
 
 
 @given(st.lists(st.tuples(*[st.sampled_from(["ok", "ok", "fail", "info"])] * 2), max_size=4))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 def test_succession_agrees_with_a_search(turns: list[tuple[str, str]]) -> None:
     """A stuck lock is free, whatever the calls of unknown outcome did. Without such calls, each free one is stuck."""
     ops, is_held = [], {False}
@@ -149,7 +150,7 @@ TURNS = st.tuples(
 
 
 @given(st.lists(TURNS, min_size=2, max_size=4), st.sampled_from([None, 3, 8]), st.booleans())
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_holders_agree_with_a_search(turns: list[tuple[list[int], str, str]], timeout: int | None, owner: bool) -> None:
     """No order explains an anomaly; and without a timeout, every history without such an order has one."""
     ops = []
@@ -250,7 +251,7 @@ def test_two_believers(old: str, new: str, status: str) -> None:
 
 
 @given(st.lists(st.lists(st.sampled_from(["1111", "1111", "22", "-", ".", ".."]), max_size=5), min_size=2, max_size=3))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 def test_believers_agree_with_a_search(parts: list[list[str]]) -> None:
     """There is an anomaly exactly if, in some window that is long enough, two workers stay in their terms."""
     rows = ["".join(each).ljust(20, ".") for each in parts]

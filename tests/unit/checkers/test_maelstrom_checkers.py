@@ -15,12 +15,13 @@ from kingslayer.checkers.objects.convergence import ConvergentCounter, Convergen
 from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN
+from tests.seeds import examples
 from tests.unit.checkers.histories import SECOND_NS, Did, history, stall
 
 END = Did(FINAL, process=RUN)
 OUTCOMES = st.sampled_from(["ok", "fail", "info"])
 SMALL = st.integers(0, 2)
-few = settings(max_examples=60, deadline=None)
+few = settings(max_examples=examples(60), deadline=None)
 
 
 def add(value: int, kind: str = "ok") -> Did:

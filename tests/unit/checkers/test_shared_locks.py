@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from kingslayer.checkers.locks.permits import AllPermits
 from kingslayer.checkers.locks.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from kingslayer.checkers.tasks.delivery import Succession
+from tests.seeds import examples
 from tests.unit.checkers.histories import fault, history, outage
 from tests.unit.checkers.test_function_checkers import REFUSALS, did, gone, kinds
 
@@ -112,7 +113,7 @@ OUTCOMES = st.sampled_from(["ok", "ok", "fail", "info"])
 
 
 @given(st.lists(st.tuples(OUTCOMES, OUTCOMES), max_size=4), st.integers(0, 3), st.integers(2, 3))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_permits_agree_with_a_search(turns, holders, permits):
     """A permit is lost only if one is free whatever the calls did; and always then, if all of them were clear."""
     ops, taken = [hold(10 + number, 9 + number / 5, 30) for number in range(holders)], {holders}
@@ -153,7 +154,7 @@ TIMES = st.lists(st.integers(0, 20), min_size=4, max_size=4, unique=True).map(so
 @given(
     st.lists(st.tuples(TIMES, st.booleans()), min_size=2, max_size=4), st.sampled_from([None, 4, 9]), st.integers(0, 2)
 )
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 def test_shared_locks_agree_with_a_search(turns, timeout, permits):
     """No order explains an anomaly; and without a timeout, every history without such an order has one."""
     ops = []

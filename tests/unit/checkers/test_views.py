@@ -14,6 +14,7 @@ from kingslayer.api.errors import HistoryError
 from kingslayer.checkers.membership.checker import MemberViews
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
+from tests.seeds import examples
 from tests.unit.checkers.histories import NEVER, Did, fault
 from tests.unit.checkers.member_histories import explained, health, history, join, leave, members, small
 
@@ -245,7 +246,7 @@ def test_without_any_list_nothing_is_accused() -> None:
     assert MemberViews().check(history(failed)).status == "valid"
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.integers(0, 10**9))
 def test_histories_with_an_explanation_are_valid(seed: int) -> None:
     """If the checker finds an anomaly, then no order of the changes explains the history."""

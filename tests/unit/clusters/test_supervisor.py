@@ -121,12 +121,20 @@ def test_nothing_outlives_a_killed_harness(tmp_path):
         assert state_of([daemon]) == "dead"
 
 
+FORKS = f"""
+import os, subprocess
+from {wait_until_loaded.__module__} import wait_until_loaded
+for _ in range(200):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=os.setsid) as child:
+        wait_until_loaded(child.pid)
+        with open(f"/proc/{{child.pid}}/maps") as maps:
+            assert "[vdso]" in maps.read()
+"""
+
+
 def test_a_new_child_is_loaded_before_its_clock_is_skewed():
     """Without the wait, a few children in a hundred have no vDSO yet. A child that has ended ends the wait."""
-    for _ in range(200):
-        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=os.setsid) as child:
-            wait_until_loaded(child.pid)
-            assert "[vdso]" in Path(f"/proc/{child.pid}/maps").read_text()
+    subprocess.run([sys.executable, "-c", FORKS], check=True)  # a small process forks much faster than pytest
     with subprocess.Popen(["true"]) as child:
         wait_until(lambda: state_of([child.pid]) == "dead")
         wait_until_loaded(child.pid)

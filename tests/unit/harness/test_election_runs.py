@@ -12,6 +12,7 @@ from kingslayer.harness.check import check
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness.memory_runs import config, run_one
 from tests.unit.harness.virtual_runs import run
 
@@ -43,7 +44,7 @@ def test_each_bug_of_elections_is_found(bug: str, tmp_path: Path) -> None:
 def test_each_bug_of_nodes_is_found_by_another_workload(bug: str, kind: str, tmp_path: Path) -> None:
     """What nodes say of their leader and of their data is checked in every run, such as one of registers."""
     more: dict[str, Any] = {"workload": "register", "options": {"bug": bug}, "nemesis": ("partition",), "rate": 50.0}
-    found = [election(seed, tmp_path, **more)[0] for seed in range(6)]
+    found = [election(seed, tmp_path, **more)[0] for seed in range(seed_count(6))]
     assert kind in {anomaly.kind for summary in found for anomaly in summary.anomalies}
 
 
@@ -66,7 +67,7 @@ def test_an_election_that_nobody_can_win_is_stuck(tmp_path: Path) -> None:
 
 def test_the_correct_form_is_never_accused(tmp_path: Path) -> None:
     """Every seed is valid (measured: a hundred), and leaders that froze are told apart from anomalies."""
-    found = [election(seed, tmp_path)[0] for seed in range(8)]
+    found = [election(seed, tmp_path)[0] for seed in range(seed_count(8))]
     assert {(summary.verdict, summary.error) for summary in found} == {("valid", None)}
     reasons = [reason for summary in found for reason in summary.reasons]
     assert any(reason.startswith("unsafe but fenced: ") for reason in reasons)

@@ -35,6 +35,7 @@ from kingslayer.generator import (
     until_ok,
 )
 from kingslayer.history.op import NEMESIS, Call
+from tests.seeds import examples
 from tests.unit.harness.simulator import MS, Done, NeverEndsError, World
 
 seeds = st.integers(0, 10_000)
@@ -335,7 +336,7 @@ def test_barriers_inside_the_routing_count_those_who_are_sent_there(world: World
     assert all(a_end <= each.invoke_ns < 500 * MS for each in done if each.call.f == "b")
 
 
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 @given(worlds)
 def test_a_run_as_the_runner_composes_it(world: World) -> None:
     """Faults beside a paced, time-limited mix on rotating keys; then a quiet while; then final reads by clients."""
@@ -353,7 +354,7 @@ def test_a_run_as_the_runner_composes_it(world: World) -> None:
 
 
 @given(seeds)
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(20), deadline=None)
 def test_every_gives_the_rare_one_at_its_own_rate(seed: int) -> None:
     """However often it is asked: once in its interval on average, never twice within one slot, the other else."""
     source = every(0.1, calls(lambda _: Call("rare")), calls(lambda _: Call("common"))).start(Random(seed))

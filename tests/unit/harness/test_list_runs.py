@@ -9,11 +9,12 @@ import pytest
 from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 WORKLOADS = ("set", "append")
 SEEDS_MAX = 20
-CORRECT_SEEDS = 6
+CORRECT_SEEDS = seed_count(6)
 
 
 def run(workload: str, seed: int, folder: Path, bug: str = "", nemesis: tuple[str, ...] = ()) -> Summary:

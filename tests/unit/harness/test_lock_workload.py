@@ -17,10 +17,11 @@ from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.lock import LockWorkload
 from tests import virtual_time
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 SEEDS_MAX = 20
-CORRECT_SEEDS = 5
+CORRECT_SEEDS = seed_count(5)
 
 
 def run(seed: int, folder: Path, **options: str) -> tuple[Summary, History]:

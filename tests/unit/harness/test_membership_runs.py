@@ -11,12 +11,13 @@ from kingslayer.clusters.systems.memory.bugs.membership import MEMBER_BUGS
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 FAULTS = ("partition", "pause", "kill")
 TIME_S = 8.0
 SEEDS_MAX = 20
-CORRECT_SEEDS = 6
+CORRECT_SEEDS = seed_count(6)
 
 
 def run(seed: int, folder: Path, bug: str = "", nemesis: tuple[str, ...] = ()) -> tuple[Summary, History]:

@@ -25,6 +25,7 @@ from kingslayer.history.op import END, NEMESIS, STATUS
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import MomentWatcher
 from kingslayer.workloads.register import RegisterWorkload
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 from tests.unit.harness.memory_runs import config, run_one
 from tests.wording import gives
@@ -49,7 +50,9 @@ def test_each_bug_is_found(tmp_path: Path, bug: str) -> None:
 
 def test_the_correct_form_is_never_accused(tmp_path: Path) -> None:
     """Every seed is valid, every second one under all faults, with every fault verified and enough successes."""
-    configs = [config(seed=seed, time_limit_s=0.8, nemesis=FAULTS * (seed % 2)) for seed in range(20)]
+    configs = [
+        config(seed=seed, time_limit_s=0.8, nemesis=FAULTS * (seed % 2)) for seed in range(seed_count(20, gate=4))
+    ]
     summaries = [virtual_runs.run(each, tmp_path)[0] for each in configs]
     assert {(summary.verdict, summary.error) for summary in summaries} == {("valid", None)}
     assert sum(len(summary.faults) for summary in summaries) >= 10

@@ -17,11 +17,12 @@ from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 FAULTS = ("partition", "pause", "kill")
 SEEDS_MAX = 20
-CORRECT_SEEDS = 8
+CORRECT_SEEDS = seed_count(8)
 
 
 def run(seed: int, folder: Path, *, concurrency: int = 20, **options: str) -> tuple[Summary, History]:

@@ -10,12 +10,13 @@ from kingslayer.clusters.systems.memory.bugs.keyspace import KEYSPACE_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 WORKLOADS = ("txn-append", "txn-register")
 ONLY_IN_LISTS = ("txn-double-appends", "txn-reordered-appends")
 SEEDS_MAX = 10
-CORRECT_SEEDS = 4
+CORRECT_SEEDS = seed_count(4)
 
 
 def run(workload: str, seed: int, folder: Path, **options: str) -> Summary:

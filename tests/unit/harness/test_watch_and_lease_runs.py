@@ -12,6 +12,7 @@ from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
 FAULTS = ("partition", "pause", "kill")
@@ -22,7 +23,7 @@ BUGS = [
 ]
 NEEDS_FAULTS = ("split-brain", "lease-leader-forgets")
 SEEDS_MAX = 20
-CORRECT_SEEDS = 6
+CORRECT_SEEDS = seed_count(6)
 
 
 def run(

@@ -15,6 +15,7 @@ from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.history.unexpected import exceptions
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests.seeds import seed_count
 from tests.unit.harness import rude_system, virtual_runs, wrong_systems
 from tests.unit.harness.silent import Silent
 from tests.virtual_time import run
@@ -156,7 +157,7 @@ def test_a_facet_that_breaks_a_rule_ends_the_run(
 def test_a_short_run_accuses_nobody_for_a_facet(tmp_path: Path, system: str, workload: str, facts, hint: str) -> None:
     """One answer that breaks a rule is enough, if there are too few others to show that the facet is correct."""
     verdicts = set()
-    for seed in range(6):
+    for seed in range(seed_count(6)):
         config = RunConfig(system=f"{HERE}:{system}", workload=workload, time_limit_s=0.3 * seed, rate=20, seed=seed)
         with contextlib.suppress(ContractError):
             verdicts.add(virtual_runs.run(config, tmp_path)[0].verdict)

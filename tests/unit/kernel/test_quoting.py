@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from kingslayer.text import quoting
 from kingslayer.text.printable import visible
+from tests.seeds import examples
 
 TRICKS = ["'", '"', '"""', "\\", "$(id)", "`id`", "!", "\n", "\r", " ", "\u00a0", "\x1b", "\U0001f600", "\U000e0001"]
 TRICKS += ["..", "/", "-", ".", "~", "*", "@here", "<!channel>", "[a](b)", "\u202e", "a", "0"]
@@ -23,10 +24,10 @@ VALUES = st.recursive(
     lambda inner: st.lists(inner) | st.lists(inner).map(tuple) | st.dictionaries(TEXTS, inner),
     max_leaves=5,
 )
-SEEDED = settings(max_examples=60)
+SEEDED = settings(max_examples=examples(60))
 
 
-@settings(SEEDED, max_examples=20)
+@settings(SEEDED, max_examples=examples(20))
 @given(st.lists(TEXTS, min_size=10, max_size=20))
 @example([*TRICKS, "", "\udcff", "\u00a0a'b\\"])
 def test_a_pasted_command_gets_the_same_words(words):

@@ -25,5 +25,5 @@ def pytester(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pyte
                 sys.modules[name] = module
 
     monkeypatch.setattr(SysModulesSnapshot, "restore", drop_only_the_tests_modules)
-    monkeypatch.setenv("PYTEST_ADDOPTS", "-p no:syrupy")
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-p no:syrupy -p no:hypothesispytest -p no:anyio")
     return pytester

@@ -18,6 +18,7 @@ from kingslayer.coordinator.node.disk import DamagedError, Disk, Write, WrongFil
 from kingslayer.coordinator.node.recovery import BLOCK, RECORDS_AT, identity, recover
 from kingslayer.coordinator.raft.contract import Vote
 from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from tests.seeds import examples
 
 SECTOR = 512
 """Disks write a sector as a whole or not at all."""
@@ -121,7 +122,7 @@ batch_lists = st.lists(
 )
 
 
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 @given(batch_lists)
 def test_everything_is_read_back(tmp_path_factory: pytest.TempPathFactory, drawn: list[Any]) -> None:
     """Votes and entries survive a restart, also several batches and restarts in between."""

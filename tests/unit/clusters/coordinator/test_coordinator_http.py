@@ -31,6 +31,7 @@ from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import BadRequestError
 from kingslayer.coordinator.raft.contract import Saved, Timing
 from kingslayer.coordinator.raft.members import founded
+from tests.seeds import examples
 
 
 def anybody(authorization: str) -> bool:
@@ -50,7 +51,7 @@ PIPELINED = (
 )
 
 
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 @given(st.lists(st.integers(1, len(PIPELINED) - 1)))
 def test_requests_are_the_same_however_they_arrive(cuts: list[int]) -> None:
     """A client may send several requests at once, and each of them in pieces."""

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.detect import load
 from kingslayer.harness.check import check, export
+from tests.seeds import examples
 from tests.unit.kernel.formats.fuzz_readers import FORMATS, SEEDS, hold
 
 PIECES = [*'[]{}",;:#\\\n\t ', "nil", "null", "-1", "1e999", "9" * 20, "0.5", ":value", '"f"', "type", "\u00e9", "\0"]
@@ -45,7 +46,7 @@ def test_a_changed_file_gets_a_verdict_or_a_refusal(folder, reader, data):
     assert not any("crashed" in warning for warning in warnings)
 
 
-@settings(max_examples=40, phases=[Phase.explicit, Phase.generate])
+@settings(max_examples=examples(40), phases=[Phase.explicit, Phase.generate])
 @given(TEXTS, VALUES, VALUES, VALUES, st.booleans())
 @example(TRICKS[1], None, 1, 2, False)
 @example(":a", ":a", '":a"', ":a", True)
