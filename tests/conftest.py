@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 from kingslayer.platforms.signals import STOPPING
 from tests import failed_runs, seeds
 from tests.same_host import SESSION, SameHost
+from tests.versions import KEPT
 
 MARKED_FILES = {"slow": ("contract/*", "pages/*", "simulated/*", "unit/harness/test_*_runs.py"), "soak": ("soak/*",)}
 """Every test in these files has the mark."""
@@ -55,6 +56,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.soak.rates" if config.getoption("soak") else "tests.gate")
     if config.getoption("soak"):
         settings.load_profile("soak")
+    else:
+        os.environ.setdefault("KINGSLAYER_DEFAULT_VERSIONS", KEPT)
     if SESSION not in os.environ:  # otherwise this is a worker of xdist, or a part of `make test`
         config.pluginmanager.register(SameHost(), "same host")
 

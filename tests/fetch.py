@@ -1,4 +1,7 @@
-"""Fetches the servers and builds the images that the gate needs, because its tests may not: `make fetch`."""
+"""Fetches the servers and builds the images that the gate needs, because its tests may not: `make fetch`.
+
+With the names of systems as arguments, it fetches only those.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +16,18 @@ from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.harness.subjects.cluster.registry import make_system, split_system
 from tests.real import ssh_hosts, web_containers
+from tests.versions import KEPT
 
-SYSTEMS = ("etcd", "etcd:3.5.16", "zookeeper", "consul", "nats", "redis", "coordinator")
+SYSTEMS = ("etcd", "etcd:3.4.23", "zookeeper", "consul", "nats", "redis", "coordinator")
 
 
-def main() -> int:
+def main(names: list[str]) -> int:
     """Fetch what is missing. A source that does not answer is an error in CI; elsewhere the other tests still run."""
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # as in tests/conftest.py
-    steps = [lambda name=name: asyncio.run(make_system(*split_system(name), {}).install()) for name in SYSTEMS]
+    os.environ.setdefault("KINGSLAYER_DEFAULT_VERSIONS", KEPT)  # as in tests/conftest.py
+    steps = [lambda name=name: asyncio.run(make_system(*split_system(name), {}).install()) for name in names or SYSTEMS]
     if DockerBackend("0").probe() is None:
-        steps += [images.ensure, ssh_hosts.ensure_image, web_containers.ensure_image]
+        steps += [images.ensure] if names else [images.ensure, ssh_hosts.ensure_image, web_containers.ensure_image]
     failed = False
     for step in steps:
         try:
@@ -35,4 +39,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -114,7 +114,7 @@ def levels(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.parametrize("name", [*REGISTERS, *OBJECTS])
 @pytest.mark.usefixtures("levels")
 def test_small_histories_get_the_oracles_verdict(name: str, request: pytest.FixtureRequest) -> None:
-    """3,000 histories of each model, of every mood, get the verdict that trying every order gives.
+    """1,000 histories of each model, and 3,000 in the soak, get the verdict that trying every order gives.
 
     Half of them with beams that do, half with beams that do not; 500 of each half in the kernel's plain form too.
     Far more are tried by `make fuzz`; that fewer notice a broken engine is shown by test_forward_mutations.py.
