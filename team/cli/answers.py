@@ -112,10 +112,14 @@ async def claim(team: Team, name: str, victim: str, can: Sequence[str], for_s: f
 
 
 async def edit(team: Team, name: str, text: str | None, file: Path | None, changes: Mapping[str, Any]) -> None:
-    """Change a task, and print its state."""
+    """Change a task, and print its state. If its dependencies have changed, print all of them."""
     (new,) = (None,) if text is None and file is None else task_texts.read(text, file, each=False)
     await team.edit(name, new, **changes)
-    await _print_state(team, name)
+    task = await team.task(name)
+    if task.after and (changes.get("after") or changes.get("drop_after")):
+        say(one_line(f"{task.id} is {task.state}, after {', '.join(task.after)}"))
+    else:
+        await _print_state(team, name)
 
 
 async def wait(team: Team, timeout_s: float | None) -> int:

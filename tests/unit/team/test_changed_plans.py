@@ -62,6 +62,16 @@ def test_edits_change_what_agents_do():
     play(scene)
 
 
+def test_an_edit_prints_all_dependencies(capsys):
+    """The new one is among them, although the task waits for another one first."""
+
+    async def scene(facets):
+        await answers.edit(await planned(facets, x="", y="", z="x"), "z", None, None, {"after": ["y"]})
+
+    play(scene)
+    assert gives(capsys.readouterr().out, "x, y")
+
+
 def test_impossible_edits_change_nothing(wording):
     """A cycle, an unknown task, a task at work and a completed one are refused."""
 
