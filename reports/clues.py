@@ -14,7 +14,7 @@ from msgspec import UNSET, structs
 
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History, Operation
-from kingslayer.history.onset import SUSPECTS_MAX, Onset, onset
+from kingslayer.history.onset import SUSPECTS_MAX, Onset, hits, onset
 from kingslayer.history.op import ENDED, LOG, freeze
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import proof, words
@@ -54,6 +54,25 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
         return Clues(spans, (), ())
     if is_alarm(anomaly, history):
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
+    found = _by_time(anomaly, history, events, faults, spans)
+    hit = hits(anomaly, history)
+    if not hit:
+        return found
+    said = [
+        line
+        for each, call in hit
+        for line in _named(f"This fault hit the {call.invocation.f} of {call.invocation.node}", [each], clock)
+    ]
+    struck = [fault for fault, _ in hit]
+    others = [each for each in found.faults if each not in struck and each in active_faults(timed, faults)]
+    return Clues(found.spans, (*struck, *others), (*said, *(_named("Also active", others, clock) if others else ())))
+
+
+def _by_time(
+    anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow], spans: tuple[Span, ...]
+) -> Clues:
+    """Return the clues that follow from when the operations of the witness happened."""
+    timed, clock = [span for span in spans if not span.is_initial], history.clock
     wrong = proof.guilty(anomaly, timed) or timed[-1]
     before, after = _around(anomaly, wrong, history)
     if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant := _last_grant(before)):

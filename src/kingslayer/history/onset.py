@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from kingslayer.history.history import FaultWindow, History
+import numpy as np
+
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
 from kingslayer.history.op import ENDED, LOG, NEMESIS, WORKERS, Op
 from kingslayer.history.verdict import Anomaly, Blame
 
@@ -22,7 +24,8 @@ class Onset(NamedTuple):
         right_ns: the last right answer in the witness; None if it has none.
         wrong_ns: the first wrong answer, or the end of the server.
         node: where that was seen; None if the history does not say.
-        faults: up to SUSPECTS_MAX faults that began before `wrong_ns`, the nearest to either time first.
+        faults: up to SUSPECTS_MAX faults: first those that hit an operation of the witness, and then those that began
+            before `wrong_ns`, the nearest to either time first.
     """
 
     right_ns: int | None
@@ -44,7 +47,29 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
     else:
         answers = (op.time for op in witness if op.type == "ok" and type(op.process) is int and op.index < wrong.index)
         right_ns, wrong_ns = max(answers, default=None), wrong.time
-    return Onset(right_ns, wrong_ns, wrong.node, _suspects(history.faults, right_ns, wrong_ns))
+    faults = (*(fault for fault, _ in hits(anomaly, history)), *_suspects(history.faults, right_ns, wrong_ns))
+    return Onset(right_ns, wrong_ns, wrong.node, (*{each.fault: each for each in faults}.values(),)[:SUSPECTS_MAX])
+
+
+def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operation]]:
+    """Return the faults that hit a worker's call in the witness, each with that call."""
+    if not history.faults or not any(op.f == WORKERS for op in history.non_client_events):
+        return []
+    calls = [*map(history.operation, np.flatnonzero(np.isin(history.columns.invoke, anomaly.witness)).tolist())]
+    found = ((fault, next((call for call in calls if _has_hit(fault, call)), None)) for fault in history.faults)
+    return [(fault, call) for fault, call in found if call][:SUSPECTS_MAX]
+
+
+def _has_hit(fault: FaultWindow, call: Operation) -> bool:
+    """Return whether a fault struck inside a call, or was active on its way when it lost its answer."""
+    end = call.events[-1]
+    if fault.active_ns is None or end.time < fault.inject_ns:
+        return False
+    if not (fault.kind.endswith("-server") or fault.may_hit(str(end.node))):
+        return False
+    if "inside" in fault.params:  # it waited for its call from `inject_ns` on
+        return call.begin_ns <= fault.active_ns and (fault.active_ns <= end.time or call.outcome == "info")
+    return call.outcome == "info" and call.begin_ns <= (fault.end_ns or NEVER_COMPLETES)
 
 
 def _wrong(anomaly: Anomaly, witness: Sequence[Op], history: History) -> Op:
@@ -55,6 +80,8 @@ def _wrong(anomaly: Anomaly, witness: Sequence[Op], history: History) -> Op:
         return next((op for op in later if op.type != "invoke"), blamed)
     if witness[0].f == ENDED and type(witness[0].process) is not int:
         return witness[0]
+    if anomaly.checker == "delivery":  # the task was lost between its submission and the first empty answer
+        return next((op for op in witness if op.type == "fail"), witness[-1])
     if any(op.f == WORKERS for op in history.non_client_events):  # stuck from the last success on, but proved later
         return next((op for op in reversed(witness) if op.type == "ok"), witness[-1])
     return witness[-1]
