@@ -17,6 +17,9 @@ END: Final = "the end of the call"
 """The place of a worker that has got something, and has not told anybody yet."""
 AWAIT: Final = "the await in "
 """How the places begin at which an async call waits. All others are just before a request."""
+BEFORE_HANDOVER: Final = ", just before a handover"
+AFTER_HANDOVER: Final = ", just after a handover"
+"""How those places end at which the wait meets another worker's release, or its submission of a task."""
 
 MISSES_MAX: Final = 2
 """No fault waits for a site any more after this many waits in vain, unless one has hit it."""
@@ -44,6 +47,11 @@ class Aim(NamedTuple):
         if place == END or self.but is None:
             return place == self.place or (place == END and self.request > 0)
         return place not in self.but and place.startswith(AWAIT) == self.waits
+
+
+def is_handover(place: str) -> bool:
+    """Return whether a call gets to a place only if it has to wait for another worker."""
+    return place.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
 
 
 def site_of(method: str, place: str) -> str:
@@ -118,5 +126,6 @@ class Sites:
         places = {name: parts_of(name) for name in self._visits}
         if cancels:
             return [name for name, (_, place) in places.items() if place.startswith(AWAIT)]
+        places = {name: parts for name, parts in places.items() if not is_handover(name)}
         shown = {method for method, place in places.values() if place != END and not place.startswith(AWAIT)}
         return [name for name, (method, place) in places.items() if not (place.startswith(AWAIT) and method in shown)]

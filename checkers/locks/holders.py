@@ -42,6 +42,7 @@ class Hold:
         ending: the worker's next operation, which ends or renews the hold.
         disturbed_ns: from this time on, a former holder may have ended the hold.
         retries: the releases that its worker sent after an ending of unknown outcome.
+        is_undelivered: the ending never reached the server.
     """
 
     grant: Operation
@@ -50,11 +51,12 @@ class Hold:
     ending: Operation | None = None
     disturbed_ns: int = NEVER_COMPLETES
     retries: list[Operation] = field(default_factory=list)
+    is_undelivered: bool = False
 
     @property
     def late(self) -> Operation | None:
         """The ending, if it gives something back that the worker may have lost by then."""
-        if self.ending is None or self.ending.invocation.f in GRANTS:
+        if self.ending is None or self.ending.invocation.f in GRANTS or self.is_undelivered:
             return None
         return self.ending if self.retries or self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns) else None
 
@@ -136,6 +138,9 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
         if hold := last.pop(operation.who, None):
             life = lives.of(hold.grant)
             hold.ending = None if life and life.gone_ns < operation.begin_ns else operation  # the dead send nothing
+            hold.is_undelivered = lives.is_undelivered(operation)
+        elif lives.is_undelivered(operation):
+            continue
         elif operation.invocation.value == AGAIN and operation.invocation.node in of_slot:
             of_slot[operation.invocation.node].retries.append(operation)
         if operation.invocation.f not in GRANTS or operation.outcome == "fail":
@@ -208,16 +213,19 @@ def conflicts(holds: Sequence[Hold]) -> Iterator[tuple[Hold, Hold]]:
         active.append(second)
 
 
+def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, str]:
+    """Return the kind of a conflict, which is usually `kind`, and why the first hold was not over."""
+    if first.completion_before(second):
+        return "claimed after its completion", f"{holder} had completed it"
+    if first.completion and first.completion.begin_ns <= second.grant.end_ns:
+        return kind, f"{holder} completed it, and never gave it back"
+    return kind, f"{holder} had not given it back" + ", and it had not expired" * (first.expiry_ns < NEVER_COMPLETES)
+
+
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
     kind, what = GRANTS[first.grant.invocation.f]
     (one, other), holder = seconds(first.grant.end_ns, second.grant.end_ns), name_of(first.grant)
-    why = f"{holder} had not given it back"
-    if first.completion_before(second):
-        kind, why = "claimed after its completion", f"{holder} had completed it"
-    elif first.completion and first.completion.begin_ns <= second.grant.end_ns:
-        why = f"{holder} completed it, and never gave it back"
-    elif first.expiry_ns < NEVER_COMPLETES:
-        why += ", and it had not expired"
+    kind, why = why_held(kind, holder, first, second)
     summary = f"{holder} got {what.format(task)} at {one}, and {name_of(second.grant)} got it at {other}: {why}"
     evidence = [first.grant, first.ending, second.grant, second.completion]
     late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]

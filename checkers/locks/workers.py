@@ -14,6 +14,7 @@ CANCEL: Final = "cancel"
 """The family of faults that cancels a call."""
 PAUSE: Final = "pause-worker"
 KILL: Final = "kill-worker"
+KILL_SERVER: Final = "kill-server"
 CANCELLED: Final = "cancelled at"
 """How the error of a call begins that a fault has cancelled."""
 AGAIN: Final = "again"
@@ -48,12 +49,14 @@ class Life(msgspec.Struct, frozen=True):
         alive_ns: until when it certainly lived.
         gone_ns: when it was known to be closed or dead.
         is_unheard: the server has refused all its connections, so none of its calls did anything.
+        undelivered_ns: when it sent the requests of which the relay has delivered no byte.
     """
 
     born_ns: int
     alive_ns: int
     gone_ns: int = 0
     is_unheard: bool = False
+    undelivered_ns: tuple[int, ...] = ()
 
 
 class Lives:
@@ -73,4 +76,11 @@ class Lives:
 
     def is_in_doubt(self, operation: Operation) -> bool:
         """Return whether an operation has an unknown outcome, and may have reached the server."""
-        return operation.outcome == "info" and not ((life := self.of(operation)) and life.is_unheard)
+        if operation.outcome != "info" or (life := self.of(operation)) is None:
+            return operation.outcome == "info"
+        return not (life.is_unheard or self.is_undelivered(operation))
+
+    def is_undelivered(self, operation: Operation) -> bool:
+        """Return whether an operation has an unknown outcome only to its worker: the relay has dropped its request."""
+        life, end_ns = self.of(operation) if operation.outcome == "info" else None, operation.events[-1].time
+        return life is not None and any(operation.begin_ns <= sent_ns <= end_ns for sent_ns in life.undelivered_ns)

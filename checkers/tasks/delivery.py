@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -11,9 +11,21 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.locks.holders import GRANTS, Hold, holds_of
-from kingslayer.checkers.locks.workers import CANCEL, KILL, PAUSE, REFUSED, Lives, name_of, served_ns, was_cancelled
+from kingslayer.checkers.locks.workers import (
+    CANCEL,
+    KILL,
+    KILL_SERVER,
+    PAUSE,
+    REFUSED,
+    Lives,
+    name_of,
+    served_ns,
+    was_cancelled,
+)
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.op import TIMED_OUT
+from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
 
@@ -34,7 +46,7 @@ class Delivery:
     missing than these claims can explain. One empty answer proves nothing, because a claim may lose a race. The wait
     begins with the first empty answer after all other work, the last heal, the last outage of the server's cluster, and
     the end of those workers. Each answer adds at most a tenth of `wait_s` to it, so a machine that stalls does not use
-    it up.
+    it up. A claim that was over before the only server restarted cannot have taken a task that was submitted later.
 
     Args:
         wait_s: how long idle workers may have to ask for a task, including the timeout of a claim.
@@ -49,13 +61,13 @@ class Delivery:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
         missing, lives = _missing(history), Lives(history)
         unknown = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
-        gone_ns = [life.gone_ns for claim in unknown if self.expires and (life := lives.of(claim))]
-        allowed = _deliveries(history)
-        needed = sorted(allowed - (each.invocation.f == "die") for each in missing)  # claims that lose each task
-        if sum(needed[: max(0, len(needed) - (len(unknown) - len(gone_ns)))]) <= len(gone_ns):
+        allowed, parts = _deliveries(history), _since_each_restart(history, missing, unknown, lives)
+        lost = next((part for part in parts if not self._explains(*part, lives, allowed)), None)
+        if lost is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             return Verdict(status="unknown", reasons=(reason,)) if missing else verdict_of(self.name, ())
-        empty = _last_refusals(history, max(gone_ns, default=0))
+        missing, unknown = lost
+        empty = _last_refusals(history, max(self._gone_ns(unknown, lives), default=0))
         if not asked_for(self.wait_s, empty):
             reason = f"the run ended while {len(missing)} tasks were waiting"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
@@ -70,6 +82,30 @@ class Delivery:
         summary += "".join(f"; {told(claim)}" for claim in suspects)
         evidence = events_of(cause, *suspects, empty[0], empty[-1])
         return verdict_of(self.name, [Finding("lost task", summary, evidence, task)])
+
+    def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
+        """Return when the workers were gone whose claims must expire."""
+        return [life.gone_ns for claim in claims if self.expires and (life := lives.of(claim))]
+
+    def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
+        """Return whether some claims of unknown outcome may have taken all these tasks."""
+        expiring = len(self._gone_ns(unknown, lives))
+        needed = sorted(allowed - (each.invocation.f == "die") for each in missing)  # claims that lose each task
+        return sum(needed[: max(0, len(needed) - (len(unknown) - expiring))]) <= expiring
+
+
+def _since_each_restart(
+    history: History, missing: list[Operation], unknown: list[Operation], lives: Lives
+) -> Iterator[tuple[list[Operation], list[Operation]]]:
+    """Yield missing tasks with the claims that may have taken them: all, and those since each restart of the server."""
+    yield missing, unknown
+    for kill in history.faults:
+        if kill.kind != KILL_SERVER or not kill.verified or [*kill.params.get("nodes", ())] != ["server"]:
+            continue
+        dead_ns = kill.heal_ns or 0
+        if sum(each.inject_ns <= dead_ns <= (each.end_ns or NEVER_COMPLETES) for each in history.faults) == 1:
+            later = [each for each in missing if each.invocation.f == "submit" and each.begin_ns > dead_ns]
+            yield later, [each for each in unknown if not (life := lives.of(each)) or life.gone_ns >= dead_ns]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +126,7 @@ class Succession:
     tried again without a fault in its way, and the library said that it has released the lock or does not have it. A
     release that failed is in doubt as well if a fault may have kept it from the server. That is any earlier fault of a
     link or of the server, and any pause during the hold, except one in which another worker took the holder's place.
+    If the only faults are cancellations, a request that waits until it times out counts as refused for that time.
 
     Args:
         wait_s: how long workers may have to ask, including the timeout if holds expire.
@@ -118,16 +155,21 @@ class Succession:
         doubts = doubts_of(history, holds, kept)
         if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
             doubts.append(ending)
-        refusals = _last_refusals(history, max((self.gone_ns(each, lives) for each in doubts), default=0))
+        waits = _waits(history, doubts, lives) if self.expires or self.lasts_for_ever else {}
+        doubts = [each for each in doubts if each.row not in waits]
+        gone_ns = max((self.gone_ns(each, lives) for each in doubts), default=0)
+        refusals, how = _last_refusals(history, gone_ns), "were refused"
+        if waits:
+            refusals, how = _in_vain(history, [*waits.values()], gone_ns, self.wait_s), "waited in vain"
         at, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
         cause = next((each for each in doubts if each.completion and each.completion.time > grant.end_ns), None)
         since = f"; {told(cause)}" if cause else ""
-        if not ((not kept or self.expires) and asked_for(self.wait_s, refusals)):
+        if not ((not kept or self.expires) and (refusals if waits else asked_for(self.wait_s, refusals))):
             reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
         why = "was given back" if not (kept or (cause and self.expires)) else "should have expired"
-        summary += f": {len(refusals):,} calls were refused, although it {why}"
+        summary += f": {len(refusals):,} calls {how}, although it {why}"
         summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
         evidence = events_of(*filter(None, (grant, ending, retry, cause, refusals[0], refusals[-1])))
         return verdict_of(
@@ -140,11 +182,34 @@ class Succession:
         return life.gone_ns if must_end and (life := lives.of(call)) else NEVER_COMPLETES
 
 
+def _waits(history: History, doubts: Sequence[Operation], lives: Lives) -> dict[int, Operation]:
+    """Return by row the requests that timed out, if no fault but a cancellation can have made them hang."""
+    if {fault.kind for fault in history.faults} != {CANCEL} or _last_refusals(history):
+        return {}
+    timed_out = (each for each in doubts if each.invocation.f == "acquire" and each.events[-1].error == TIMED_OUT)
+    return {each.row: each for each in timed_out if lives.of(each)}
+
+
+def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
+    """Return the waits after the last success, heal and outage, if they cover `wait_s` without the stalls."""
+    until_ns = since_ns = _calm_ns(history, since_ns)
+    covered_ns = -sum(stall.end_ns - stall.begin_ns for stall in stalls(history) if stall.end_ns > since_ns)
+    for wait in waits:
+        covered_ns += max(0, wait.events[-1].time - max(until_ns, wait.begin_ns))
+        until_ns = max(until_ns, wait.events[-1].time)
+    return [each for each in waits if each.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
+
+
 def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) -> list[Operation]:
     """Return the calls of unknown outcome that may have left a lock taken. `kept` has the rows of unreleased grants."""
     lives = Lives(history)
     settled = {each.row for hold in holds if hold.grant.row not in kept for each in _releases(hold)}
-    return [each for each in history.operations() if lives.is_in_doubt(each) and each.row not in settled]
+    unsettled = (each for each in history.operations() if each.row not in settled)
+    return [  # after a release that was dropped, the worker certainly has the lock, and may renew it
+        each
+        for each in unsettled
+        if lives.is_in_doubt(each) or (each.invocation.f not in GRANTS and lives.is_undelivered(each))
+    ]
 
 
 def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
@@ -194,9 +259,13 @@ def told(call: Operation) -> str:
 
 def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
     """Return the refused requests for a task, the lock or the leadership after the last success, heal and outage."""
+    calm_ns = _calm_ns(history, since_ns)
+    return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > calm_ns]
+
+
+def _calm_ns(history: History, since_ns: int) -> int:
     healed_ns = (served_ns(history), *(fault.end_ns or NEVER_COMPLETES for fault in history.faults))
-    busy_ns = max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
-    return [each for each in history.operations([*GRANTS]) if is_refusal(each) and each.begin_ns > busy_ns]
+    return max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
 
 
 def _outage(history: History) -> list[str]:

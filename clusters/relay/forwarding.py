@@ -36,6 +36,8 @@ class Connection:
         passed: how many messages or bytes the present trouble has let pass.
         is_hit: the present trouble has done something to it.
         is_mute: it has lost a message, so nothing may follow.
+        is_deaf: the server has closed it.
+        is_waiting: it may have a request that is neither forwarded nor dropped yet.
     """
 
     route: int
@@ -44,6 +46,8 @@ class Connection:
     passed: int = 0
     is_hit: bool = False
     is_mute: bool = False
+    is_deaf: bool = False
+    is_waiting: bool = True
 
     def reset(self) -> None:
         """Reset both ends, and stop forwarding."""
@@ -72,6 +76,8 @@ class Relay:
         targets: new connections go to these.
         ports: the relay's own, one for each target. They stay the same after `stop` and `start`.
         carried: how many bytes have come, by route.
+        delivered: grows with each request that may reach the server, and with each answer, by route.
+        broken: how often a connection has ended, or has lost a message, by route.
         accepted, refused: how many connections have come, and how many of them the server has refused, by route.
         hits: how many connections the last trouble has hit, by route.
         gate: is awaited with the route before a request is forwarded. If it returns False, the connection is reset.
@@ -85,6 +91,8 @@ class Relay:
         self._aliases = {host.encode(): alias.encode() for host, alias in aliases.items()}
         self._hosts = re.compile(rb"(?:%s)(?!\d)" % b"|".join(map(re.escape, self._aliases)))
         self.carried: Counter[int] = Counter()
+        self.delivered: Counter[int] = Counter()
+        self.broken: Counter[int] = Counter()
         self.accepted: Counter[int] = Counter()
         self.refused: Counter[int] = Counter()
         self.hits: Counter[int] = Counter()
@@ -98,6 +106,10 @@ class Relay:
     def address(self) -> str:
         """The "ip:port" that leads to the first target."""
         return f"{self.ip}:{self.ports[0]}"
+
+    def holds_requests(self, routes: range) -> bool:
+        """Return whether a request has come that may still be forwarded. Any thread may ask."""
+        return any(each.is_waiting and each.route in routes for each in self._connections.copy())
 
     async def start(self) -> None:
         """Listen."""
@@ -153,6 +165,7 @@ class Relay:
                 await self._connect(connection, reader)
         finally:
             self._connections.discard(connection)
+            self.broken[route] += 1
             connection.drop()
 
     async def _connect(self, connection: Connection, client: asyncio.StreamReader) -> None:
@@ -162,6 +175,7 @@ class Relay:
             await self._silence(connection)
             server, to_server = await asyncio.open_connection(*self.targets[connection.route])
             connection.ends.append(to_server)
+            connection.is_waiting = False
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._forward(connection, "requests", client, to_server))
                 group.create_task(self._forward(connection, "answers", server, connection.ends[0]))
@@ -181,15 +195,21 @@ class Relay:
         self, connection: Connection, direction: Direction, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         while data := await reader.read(PIECE_BYTES):
+            connection.is_waiting |= direction == "requests"
             self.carried[connection.route] += len(data)
+            self.delivered[connection.route] += direction == "answers"  # even a lost one shows that the server acted
             data = self.passing(connection, direction, data)
             if direction == "requests" and (gate := self.gate) and not await gate(connection.route):
                 raise ConnectionResetError
             if self._trouble is not None:
                 await self._disturb(self._trouble, connection, direction, data, writer)
             else:
-                writer.write(data)
+                self._deliver(connection, data, writer)
             await writer.drain()
+            connection.is_waiting &= direction != "requests"
+        if direction == "answers":
+            connection.is_deaf = True
+            self.broken[connection.route] += 1
         await self._silence(connection)
         writer.write_eof()
 
@@ -212,16 +232,21 @@ class Relay:
                 if connection.passed > trouble.after:
                     self._hit(connection)
                     connection.is_mute = True
+                    self.broken[connection.route] += 1
                     if not trouble.hangs:
                         raise ConnectionResetError
             case "cut":
                 left, connection.passed = trouble.after - connection.passed, connection.passed + len(data)
                 if len(data) > left:
                     self._hit(connection)
-                    writer.write(data[:left])
+                    self._deliver(connection, data[:left], writer)
                     raise _Cut
         if not connection.is_mute:
-            writer.write(data)
+            self._deliver(connection, data, writer)
+
+    def _deliver(self, connection: Connection, data: bytes, writer: asyncio.StreamWriter) -> None:
+        self.delivered[connection.route] += 0 if connection.is_deaf else len(data)
+        writer.write(data)
 
     async def _silence(self, connection: Connection) -> None:
         """Wait while the relay is silent."""

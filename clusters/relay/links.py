@@ -82,6 +82,20 @@ class RelayLink:
         accepted = sum(self._relay.accepted[route] for route in range(self._test_route))
         return Usage(self.carried_bytes, refused, accepted - refused)
 
+    @property
+    def broken(self) -> int:
+        """How often a connection has ended, or has lost a message."""
+        return sum(self._relay.broken[route] for route in range(self._test_route))
+
+    @property
+    def delivered(self) -> int:
+        """A number that grows whenever the server may get a request, or sends something."""
+        return sum(self._relay.delivered[route] for route in range(self._test_route))
+
+    def is_silent_since(self, delivered: int) -> bool:
+        """Return whether nothing was delivered since `delivered` was read, and no request waits in the relay."""
+        return not self._relay.holds_requests(range(self._test_route)) and self.delivered == delivered
+
     def lead_to(self, target: tuple[str, int]) -> None:
         """Replace the first target, for new connections."""
         self._relay.targets[0] = target

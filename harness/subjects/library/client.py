@@ -25,7 +25,7 @@ from kingslayer.harness.subjects.shared.traffic import Traffic
 from kingslayer.harness.subjects.shared.traps import Trap
 from kingslayer.history.op import GONE, Call
 from kingslayer.nemesis import Nemesis
-from kingslayer.nemesis.sites import AWAIT, END, Aim
+from kingslayer.nemesis.sites import AWAIT, END, Aim, is_handover
 from kingslayer.nemesis.workers import Breakpoint, WorkerGroup
 from kingslayer.options.config import Schedule
 
@@ -79,6 +79,8 @@ class FunctionClient:
         self._alive_ns = self._asked_ns = self._carried_bytes = self._releases = 0
         self._called: set[str] = set()
         self._last_term = ("", 0)
+        self._link = shared.server.relays[slot.name] if shared.server else None
+        self._unanswered: tuple[int, int] | None = None  # the last request: when it was sent, and what was delivered
 
     async def open(self) -> None:
         """Make the object of a new worker, unless the last one stays in use."""
@@ -90,6 +92,8 @@ class FunctionClient:
         self._name = self._board.new_name(slot.name)
         self._born_ns = self._alive_ns = self._shared.recorder.now_ns()
         self._usage = server.relays[slot.name].usage() if server else None
+        self._undelivered_ns: list[int] = []
+        self._broken, self._unanswered = self._link.broken if self._link else 0, None
         if isinstance(worker, Process):
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [slot.address]))
@@ -197,7 +201,7 @@ class FunctionClient:
         try:
             task: str | None = await self._call("claim")
         except BaseException as error:
-            self._board.doubts += not (isinstance(error, Definite) or self._is_unheard())
+            self._board.doubts += not (isinstance(error, Definite) or self._is_unheard() or self._is_undelivered())
             raise
         if task is None:
             raise Definite("no task", None)
@@ -224,14 +228,22 @@ class FunctionClient:
         faults = self._shared.faults
         sent_ns, next_fault_s = self._shared.recorder.now_ns(), faults.next_s(self._shared.schedule)
         is_spared = is_retry or self._board.spared == self._slot.name
+        is_request = method not in ("leader", CAMPAIGN)  # a library may answer these from its memory
+        self._note_undelivered()
+        self._unanswered, sent = None, (sent_ns, self._link.delivered) if self._link and is_request else None
         try:
             answer = await self._send(method, args, None if is_spared else self._shared.workers.breakpoint)
         except Indefinite as reason:
             self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
+            is_cut_short = self._is_dead or reason.error.startswith(CANCELLED)  # the relay may not have read it yet
+            self._unanswered = None if is_cut_short else sent
             raise
         except ContractError as mistake:
             if faults.has_begun or is_retry:  # a library with a broken connection may raise anything
                 raise ClientError(mistake.message) from mistake
+            raise
+        except (Exception, asyncio.CancelledError) as error:
+            self._unanswered = None if isinstance(error, Definite) else sent
             raise
         self._alive_ns = sent_ns
         self._asked_ns = sent_ns if method in ANSWERS else self._asked_ns
@@ -259,7 +271,9 @@ class FunctionClient:
             return await self._worker.call(method, args, None)
         aim, turn = self._aim(stop, method) if stop else Aim(), self._shared.turn
         at_wait = self._shared.methods[method] and (aim.request or aim.place.startswith(AWAIT))
-        if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare):
+        if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare) or is_handover(
+            aim.place
+        ):
             return await self._watch(method, args, stop, aim)
         try:
             await asyncio.wait_for(turn.acquire(), TURN_S)
@@ -308,11 +322,24 @@ class FunctionClient:
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
         recorder, slot = self._shared.recorder, self._slot.name
-        life = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
+        life: dict[str, Any] = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
         if not is_on_purpose:
             recorder.exception("run", slot, ClientError("the worker's process exited unexpectedly"))
         unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}
+        self._note_undelivered()
+        if born_ns == self._born_ns and self._undelivered_ns:
+            life["undelivered_ns"] = self._undelivered_ns
         recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life | unheard)
+
+    def _note_undelivered(self) -> None:
+        """Settle the last call. Until the next one, or the object's end, the library might have sent it again."""
+        if self._unanswered and self._is_undelivered():
+            self._undelivered_ns.append(self._unanswered[0])
+
+    def _is_undelivered(self) -> bool:
+        """Return whether this object's connection broke, and no byte of its last request has reached the server."""
+        link, sent = self._link, self._unanswered
+        return bool(link and sent and link.broken > self._broken and link.is_silent_since(sent[1]))
 
     def _is_unheard(self) -> bool:
         """Return whether the server has refused every connection of this object."""

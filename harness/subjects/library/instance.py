@@ -15,7 +15,7 @@ from kingslayer.api.plain_values import as_type, plain
 from kingslayer.checkers.locks.workers import REFUSED
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.shared.caller import Caller
-from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.harness.subjects.shared.traps import Handovers, Trap
 from kingslayer.nemesis.sites import END
 
 Connect = Callable[..., Any]
@@ -102,8 +102,8 @@ class Campaign:
 class Instance:
     """One object of the user's class, in this process."""
 
-    def __init__(self, recipe: Recipe) -> None:
-        self._recipe, self._callers = recipe, [Caller(recipe.is_virtual)]
+    def __init__(self, recipe: Recipe, handovers: Handovers | None = None) -> None:
+        self._recipe, self._callers = recipe, [Caller(recipe.is_virtual, handovers)]
         self._name = ""
         self._functions: Any = None
         self._campaign: Campaign | None = None
@@ -141,7 +141,9 @@ class Instance:
         return answer
 
     async def _answer(self, method: str, args: tuple[str, ...], trap: Trap | None) -> Any:
-        answer = await self._caller().call(partial(getattr(self._functions, method), *args), trap)
+        answer = await self._caller().call(
+            partial(getattr(self._functions, method), *args), trap, gives=method not in ANSWERS
+        )
         if method not in ANSWERS:
             if isinstance(answer := plain(answer), int) and not answer:  # False, or a count of no rows
                 raise Definite(REFUSED)

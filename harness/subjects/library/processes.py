@@ -38,10 +38,11 @@ class Process(ABC):
     Attributes:
         has_ended: it was killed, or has ended by itself.
         on_end: is called at that time, with whether it was killed.
+        leads: it is a program whose last line says that it leads.
     """
 
     def __init__(self) -> None:
-        self.has_ended = False
+        self.has_ended = self.leads = False
         self.on_end: Callable[[bool], None] = lambda _: None
 
     @abstractmethod

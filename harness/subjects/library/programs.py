@@ -211,7 +211,7 @@ class _Running(Process):
 
 
 class _Elector(_Running):
-    _terms, _leads = 0, False
+    _terms = 0
 
     async def ready(self) -> None:
         await self._launcher.has_led.wait()
@@ -230,16 +230,16 @@ class _Elector(_Running):
         """Return for which time the worker leads now, from 1; 0 if it does not lead."""
         assert self._process.stdout is not None
         await self._awake.wait()
-        return self._terms if self._leads and not (self.has_ended or self._process.stdout.at_eof()) else 0
+        return self._terms if self.leads and not (self.has_ended or self._process.stdout.at_eof()) else 0
 
     def _take(self, line: bytes) -> None:
         if line not in (LEADING, STOPPED):
             what = f"printed {shown(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
             self._break(what, "print everything else to stderr")
             return
-        self._terms += line == LEADING and not self._leads
-        self._leads = line == LEADING
-        if self._leads:
+        self._terms += line == LEADING and not self.leads
+        self.leads = line == LEADING
+        if self.leads:
             self._launcher.has_led.set()
 
     def _may_exit(self) -> bool:

@@ -8,6 +8,7 @@ from typing import Protocol
 from kingslayer.harness.subjects.library.instance import Instance, Recipe
 from kingslayer.harness.subjects.library.processes import Process
 from kingslayer.harness.subjects.shared.server import Address
+from kingslayer.harness.subjects.shared.traps import Handovers
 
 
 class Starter(Protocol):
@@ -31,9 +32,18 @@ class Slot:
         address: what its workers get in place of the server's address; None without a server.
         recipe: makes its objects.
         starter: makes a process for each of them; None if they live in this process.
+        handovers: between the objects in this process.
     """
 
-    def __init__(self, name: str, address: Address | None, recipe: Recipe, starter: Starter | None) -> None:
+    def __init__(
+        self,
+        name: str,
+        address: Address | None,
+        recipe: Recipe,
+        starter: Starter | None,
+        handovers: Handovers | None = None,
+    ) -> None:
+        self._handovers = handovers
         self.name, self.address = name, address
         self._recipe, self._starter = recipe, starter
         self._process: Process | None = None
@@ -52,10 +62,15 @@ class Slot:
         """Whether a fault keeps its process paused."""
         return self.is_hit and self._process is not None and self._process.state() == "paused"
 
+    @property
+    def leads(self) -> bool:
+        """Whether its program has printed that it leads."""
+        return self._process is not None and self._process.leads and not self._process.has_ended
+
     async def take(self) -> Instance | Process:
         """Return a new worker, whose object is not made yet. This waits for the heal of a fault."""
         if self._starter is None:
-            return Instance(self._recipe)
+            return Instance(self._recipe, self._handovers)
         while self._process is None or self._process.has_ended or self.is_hit:
             await self._healthy.wait()
             await self.prepare()

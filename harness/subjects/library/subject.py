@@ -44,6 +44,7 @@ from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
 from kingslayer.harness.subjects.shared.served import FolderOf, Served, nemesis_of, server_faults, serving
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.server_cluster import cluster_of
+from kingslayer.harness.subjects.shared.traps import Handovers
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import RUN
@@ -133,8 +134,11 @@ class Library(Subject):
                 server = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = server.relays
             starter = await stack.enter_async_context(self._starting(run, server))
+            handovers = None if server else Handovers()  # a server hands over by a message, as it answers any request
             for name in names:
-                workers.nodes[name] = Slot(name, server.address(name) if server else None, self.recipe, starter)
+                workers.nodes[name] = Slot(
+                    name, server.address(name) if server else None, self.recipe, starter, handovers
+                )
                 stack.push_async_callback(workers.nodes[name].close)
             methods = self._accept(await unless(run.stop, self._await_methods(workers.nodes[names[0]], board)))
             self._plan(workers, methods)
@@ -275,11 +279,13 @@ class Library(Subject):
             self.promises,
             now_s=lambda: run.recorder.now_ns() / 1e9,
             next_fault_s=partial(shared.faults.next_s, self.schedule),
+            has_links=shared.server is not None,
             absent=newcomers(slots),
             kills_s=[step.start_s for step in self.schedule.steps if step.kind == KILL_SERVER],
             is_paused=lambda: any(slot.is_paused for slot in shared.workers.nodes.values()),
             is_cut_off=lambda: any(call.value["kind"] != CANCEL for call in shared.faults.active()),
             awaits_rare_site=lambda: stop if (stop := shared.workers.breakpoint) and stop.is_rare else None,
+            leads=(lambda slot: shared.workers.nodes[slot].leads) if isinstance(self.recipe.connect, Program) else None,
         )
         return ScriptPerWorker(slots, partial(work.start, self.checked.steps))
 

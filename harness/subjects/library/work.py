@@ -62,6 +62,10 @@ LULL: Final = 0.6
 POLL_S: Final = 0.1
 """How often an elector is asked what its callbacks have said."""
 
+GLANCE_S: Final = 0.005
+"""How soon a program that is to be killed at the start of its term is seen to lead."""
+BRIEF_TERM_EVERY: Final = 3
+
 GRANTS_MIN: Final = 2 * HOLDS_MIN
 """On a slow machine, workers go on after the time limit until there were this many grants outside of rushes."""
 
@@ -103,6 +107,8 @@ class Work:
         is_paused: returns whether a worker is paused.
         is_cut_off: returns whether a fault is active that may keep a request from the server.
         awaits_rare_site: returns the breakpoint of a fault that waits for code that runs rarely; else None.
+        leads: returns whether the program of a slot says that it leads; None if the workers are not programs.
+        has_links: whether workers reach a server through relays.
     """
 
     board: Board
@@ -115,6 +121,11 @@ class Work:
     is_paused: Callable[[], bool] = lambda: False
     is_cut_off: Callable[[], bool] = lambda: False
     awaits_rare_site: Callable[[], object] = lambda: None
+    leads: Callable[[str], bool] | None = None
+    has_links: bool = False
+    _believers: set[str] = field(default_factory=set)
+    _terms: int = 0
+    _brief_term: int = 0
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
     _faulty_s: float = -math.inf
@@ -215,14 +226,24 @@ class Work:
     def elector(self, slot: str, random: Random) -> Script:
         """Watch a campaign. A leader stays for longer than its first lease, and then resigns or dies, in turn.
 
-        A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win.
+        A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win. Some
+        programs are killed as soon as they lead: they may not have set up the expiry of their lease yet.
         """
         since_s, is_last, has_left = None, False, False
         while since_s is not None or self._needs_grant():
-            yield self._until_next(POLL_S)
+            if since_s is None:
+                self._believers.discard(slot)
+            yield from self._await_poll(slot)
             if (yield Call("lead")) != "ok":
                 since_s = None
                 continue
+            if since_s is None and self._is_brief_term_due():
+                self.board.granted(slot)
+                self._brief_term, self._progress_s = self._terms, self.now_s()
+                yield Call("die")
+                continue
+            self._believers.add(slot)
+            self._terms += since_s is None
             self._believed_s[slot] = self.now_s()
             if len(self._believed_s) == 1:  # the others wait for as long as the first term lasts
                 self._progress_s = self.now_s()
@@ -236,8 +257,27 @@ class Work:
                     if not self._needs_grant():
                         return
                 if not self._is_handed_over:
+                    self._believers.discard(slot)
                     yield Call("die")
                 since_s, self._progress_s, has_left = None, self.now_s(), is_last
+
+    def _is_brief_term_due(self) -> bool:
+        """Return whether to kill the next leader at once. That must hide no second leader, and rob no fault of one."""
+        if self.leads is None or not self._terms or self._believers or self._is_handed_over:
+            return False
+        is_turn = not self._brief_term or (self._running() and self._terms >= self._brief_term + BRIEF_TERM_EVERY)
+        return is_turn and self.next_fault_s() - self.now_s() > 1.5 * (self.promises.timeout or 0) + OVERLAP_S / 2
+
+    def _await_poll(self, slot: str) -> Script:
+        """Wait until an elector is asked again, or until it begins a term that is to be brief."""
+        if self.leads is None:
+            yield self._until_next(POLL_S)
+            return
+        end_s = self.now_s() + self._until_next(POLL_S)
+        while self.now_s() < end_s:
+            yield GLANCE_S
+            if self.leads(slot) and self._is_brief_term_due():
+                return
 
     def _mode(self, random: Random) -> dict[str, str] | None:
         """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""
@@ -334,12 +374,17 @@ class Work:
         """
         board, until_s = self.board, self.now_s() + self.promises.wait_s
         board.unreleased.remove(slot)
-        while self.is_cut_off() and self.now_s() < until_s:
-            yield ROUND_S
-        yield 2 * ROUND_S
-        refusals, until_s = board.refusals, self.now_s() + SETTLE_S
-        while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < until_s:
-            yield ROUND_S
+        while True:
+            while self.is_cut_off() and self.now_s() < until_s:
+                yield ROUND_S
+            yield 2 * ROUND_S
+            refusals, settled_s = board.refusals, self.now_s() + SETTLE_S
+            while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < settled_s:
+                yield ROUND_S
+            # The next fault would excuse a refusal, and without an expiry nothing else can show that the lock is stuck.
+            is_fault_near = self.has_links and self.next_fault_s() < self.now_s() + 3 * ROUND_S
+            if self.promises.timeout or board.holder != slot or not is_fault_near:
+                break
         is_taken = board.holder == slot and (board.refusals > refusals or not (refusals or self.is_cut_off()))
         if self.promises.checks_owner or (is_taken and not self.promises.is_shared):
             yield Call("release", None, AGAIN)

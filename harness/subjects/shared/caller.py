@@ -13,22 +13,25 @@ from typing import Any, Final
 
 from kingslayer.api.errors import ClientError
 from kingslayer.harness.signals.hooks import contained
-from kingslayer.harness.subjects.shared.traps import Trap, call_async, call_plain
+from kingslayer.harness.subjects.shared.own_task import OwnTask
+from kingslayer.harness.subjects.shared.traps import Handovers, Trap, call_async, call_plain
 
 VIRTUAL_CALL_S: Final = 0.001
 """In virtual time, each call takes at least this long. Or a worker that never waits would stop the clock."""
 
 
 class Caller:
-    """Calls plain functions one after the other in one thread, as SQLite's connections require.
+    """Calls plain functions in one thread, as SQLite's connections require, and async functions in one task.
 
     The thread is a daemon, unlike those of an executor: a function that hangs must not keep the process alive.
 
     Args:
         is_virtual: time is virtual. It would not wait for a thread, so plain functions run on the event loop.
+        handovers: of the workers with which it shares the event loop.
     """
 
-    def __init__(self, is_virtual: bool = False) -> None:
+    def __init__(self, is_virtual: bool = False, handovers: Handovers | None = None) -> None:
+        self._task, self._handovers = OwnTask(), handovers
         self._is_virtual = is_virtual
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         self._last: Future[Any] | None = None
@@ -40,18 +43,29 @@ class Caller:
         """Whether a plain function has not returned yet."""
         return self._last is not None and not self._last.done()
 
-    async def call(self, function: Callable[[], Any], trap: Trap | None = None) -> Any:
-        """Return the result of a plain or async function. A plain one runs even if this is cancelled."""
+    async def call(self, function: Callable[[], Any], trap: Trap | None = None, *, gives: bool = False) -> Any:
+        """Return the result of a plain or async function. A plain one runs even if this is cancelled.
+
+        `gives` says that the function may hand a lock or a task to a worker that waits.
+        """
         if self._is_virtual:
             await asyncio.sleep(VIRTUAL_CALL_S)
-        needs_no_thread = self._is_virtual or inspect.iscoroutinefunction(function)
-        result = function() if needs_no_thread else await self._in_thread(function, trap)
-        if not inspect.isawaitable(result):
+        if self._is_virtual or inspect.iscoroutinefunction(function):
+            return await self._task.run(partial(self._on_loop, function, trap, gives))
+        if not inspect.isawaitable(result := await self._in_thread(function, trap)):
             return result
-        return await (result if trap is None else call_async(result, trap))
+        return await self._task.run(partial(self._on_loop, lambda: result, trap, gives))
+
+    async def _on_loop(self, function: Callable[[], Any], trap: Trap | None, gives: bool) -> Any:
+        if gives and self._handovers:
+            await self._handovers.begin()
+        if not inspect.isawaitable(result := function()):
+            return result
+        return await (result if trap is None else call_async(result, trap, None if gives else self._handovers))
 
     def end(self) -> None:
-        """Let the thread end after its last call."""
+        """Let the thread and the task end after their last calls."""
+        self._task.end()
         self._calls.put(None)
 
     def _in_thread(self, function: Callable[[], Any], trap: Trap | None) -> asyncio.Future[Any]:

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite
 from kingslayer.checkers.locks.workers import CANCELLED
-from kingslayer.nemesis.sites import AWAIT, Aim
+from kingslayer.nemesis.sites import AFTER_HANDOVER, AWAIT, BEFORE_HANDOVER, Aim
 
 _CHANGES: Final = frozenset(
     {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "open", "flock", "lockf", "fcntl", "utime"}
@@ -125,53 +125,88 @@ def _is_request(name: str, owner: object) -> bool:
     return name in _QUERIES or (name in _CHANGES and (isinstance(owner, _OUTSIDE) or type(owner).__module__ == "_ssl"))
 
 
-async def call_async(call: Awaitable[Any], trap: Trap) -> Any:
-    """Return the result of an async call. It has a task of its own, so that only the call is cancelled.
+class Handovers:
+    """The calls that wait for a lock or a task, of the workers on one event loop.
+
+    A library must cope with a waiter that is cancelled in the same turn of the loop in which it is handed the lock,
+    whichever of the two comes first.
+    """
+
+    def __init__(self) -> None:
+        self.waiters: list[_AsyncCall] = []
+
+    async def begin(self) -> None:
+        """Announce that the caller gives something to the waiters, without another wait in between."""
+        for waiter in self.waiters:
+            waiter.meets_handover = True
+        if self.waiters and (place := self.waiters[0].stop_at_handover(BEFORE_HANDOVER)):
+            await self.waiters[0].ask(place)
+
+
+async def call_async(call: Awaitable[Any], trap: Trap, handovers: Handovers | None = None) -> Any:
+    """Return the result of an async call. With `handovers`, it is one of their waiters.
 
     Raises:
         Indefinite: the trap has cancelled it.
     """
-    cancelled_at: list[str] = []
-
-    async def ask(place: str) -> None:
-        if await trap.reached(place):
-            cancelled_at.append(place)
-            task.cancel()
-
-    async def gated() -> Any:
-        return await _gated(call, trap, lambda place: asyncio.create_task(ask(place)))
-
-    task = asyncio.create_task(gated())
+    trapped, waiters = _AsyncCall(call, trap), handovers.waiters if handovers else []
+    waiters.append(trapped)
     try:
-        return await task
+        return await trapped
     except asyncio.CancelledError:
-        if cancelled_at and not ((caller := asyncio.current_task()) and caller.cancelling()):
-            raise Indefinite(f"{CANCELLED} {cancelled_at[0].removeprefix(AWAIT)}") from None
+        if trapped.cancelled_at and trapped.task.cancelling() <= 1:
+            raise Indefinite(f"{CANCELLED} {trapped.cancelled_at.removeprefix(AWAIT)}") from None
         raise
+    finally:
+        waiters.remove(trapped)
+        trapped.is_over = True
+        if trapped.cancelled_at:
+            trapped.task.uncancel()
 
 
-@types.coroutine
-def _gated(call: Awaitable[Any], trap: Trap, decide: Callable[[str], asyncio.Task[None]]) -> Generator[Any, None, Any]:
-    """Await a call. At the wait at which it stops, start a decision, and let the call go on only after it."""
-    steps, requests, waits = call.__await__(), _Steps(trap, 0), _Steps(trap, trap.aim.request - 1, AWAIT)
-    error: BaseException | None = None
-    while True:
-        try:
-            with _watching(requests, trap.block) if trap.block else nullcontext():
-                awaited = steps.send(None) if error is None else steps.throw(error)
-        except StopIteration as end:
-            return end.value
-        place, error = waits.stop_at(_stack_of_wait(call)), None
-        decision = decide(place) if place else None
-        try:
-            yield awaited
-        except BaseException as raised:
-            error = raised
-        if decision is not None and not decision.done():
+class _AsyncCall:
+    """A call in the present task. At the wait at which it stops, it goes on only after the trap's decision."""
+
+    def __init__(self, call: Awaitable[Any], trap: Trap) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._call, self._trap, self.task = call, trap, task
+        self.cancelled_at = ""
+        self.meets_handover = self.is_over = False
+
+    async def ask(self, place: str) -> None:
+        if await self._trap.reached(place) and not (self.is_over or self.cancelled_at):
+            self.cancelled_at = place
+            self.task.cancel()
+
+    def stop_at_handover(self, when: str) -> str:
+        """Note the place of the present wait. Return it if the call stops there, and else ""."""
+        self._trap.passed.add(place := f"{AWAIT}{_line(_stack_of_wait(self._call)) or 'a wait'}{when}")
+        return place if self._trap.aim.includes(place) and not self.cancelled_at else ""
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        trap, steps = self._trap, self._call.__await__()
+        requests, waits = _Steps(trap, 0), _Steps(trap, trap.aim.request - 1, AWAIT)
+        error: BaseException | None = None
+        while True:
             try:
-                yield from asyncio.shield(decision)
-            except asyncio.CancelledError as cancellation:
-                error = cancellation
+                with _watching(requests, trap.block) if trap.block else nullcontext():
+                    awaited = steps.send(None) if error is None else steps.throw(error)
+            except StopIteration as end:
+                return end.value
+            place, error, self.meets_handover = waits.stop_at(_stack_of_wait(self._call)), None, False
+            decision = asyncio.create_task(self.ask(place)) if place else None
+            try:
+                yield awaited
+            except BaseException as raised:
+                error = raised
+            if self.meets_handover and not (error or decision) and (place := self.stop_at_handover(AFTER_HANDOVER)):
+                decision = asyncio.create_task(self.ask(place))
+            if decision is not None and not decision.done():
+                try:
+                    yield from asyncio.shield(decision)
+                except asyncio.CancelledError as cancellation:
+                    error = cancellation
 
 
 def _stack(frame: FrameType | None) -> list[_Frame]:

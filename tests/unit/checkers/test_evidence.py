@@ -143,3 +143,39 @@ def test_faults_of_connections_must_hit_one(hits, remarks):
     inject, heal = fault("cut", 1, 2)
     healed = heal._replace(answer=heal.answer | {"evidence": {"connections": hits}})
     assert len(Outcomes(10).check(history([[inject, healed]])).reasons) == remarks
+
+
+def dropped(process, f, begin, is_dropped):
+    """Return a call of unknown outcome, and the end of its worker."""
+    end = gone(f"w{process}", begin + 1, begin + 1)
+    end = end._replace(value=end.value | {"undelivered_ns": [int((begin + 0.5) * 1e9)] * is_dropped})
+    return [did(process, f, begin, begin + 1, "info")._replace(node=f"w{process}"), end]
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_request_that_the_relay_dropped_excuses_nothing(is_dropped):
+    """Any other request of unknown outcome may have taken the task or the lock, or freed another worker's lock."""
+    grants = did(1, "acquire", 0, 1)._replace(node="w1"), did(2, "acquire", 6, 6.5), did(3, "acquire", 7, 7.5)
+    found = [
+        *kinds(Delivery(10), did(0, "submit", 0, 1), *dropped(1, "claim", 2, is_dropped), *EMPTY),
+        *kinds(Succession(10, expires=False), *hold(0, 0, 1), *dropped(1, "acquire", 2, is_dropped), *REFUSALS),
+        *kinds(OneHolder(5), *grants, *dropped(1, "release", 2, is_dropped)),
+    ]
+    assert found == ["lost task", "stuck", "double grant"] * is_dropped
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("kill-server", ["lost task"]), ("pause-server", [])])
+def test_no_claim_outlives_its_server(kind, expected):
+    """Without a restart in between, a delayed claim may take a task that is submitted later."""
+    ops = *dropped(1, "claim", 2, False), fault(kind, 2, 5, ["server"]), did(0, "submit", 7, 8)
+    assert kinds(Delivery(10), *ops, *EMPTY) == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "end", "expected"), [("cancel", 20, ["stuck"]), ("cancel", 12, []), ("reset", 20, [])]
+)
+def test_a_wait_in_vain_counts_as_a_refusal(kind, end, expected):
+    """It must be long enough, and no broken connection may explain it."""
+    wait = did(1, "acquire", 4, end, "info")._replace(node="w1", error="timed out")
+    ops = *hold(0, 0, 1), fault(kind, 1, 2), wait, gone("w1", end, end)
+    assert kinds(Succession(10, expires=False, lasts_for_ever=True), *ops) == expected

@@ -246,3 +246,21 @@ def test_a_client_that_is_sent_to_another_node_gets_the_relay_s_address():
                     return await reader.readline()
 
     assert asyncio.run(ask()).decode().split() == [f"{alias}:1", f"{host}0"]
+
+
+@pytest.mark.parametrize("kind", ["lose-request", "lose-answer", "silence"])
+def test_a_link_knows_whether_a_request_can_have_arrived(kind):
+    """One that is held back still can."""
+
+    async def play():
+        async with scene() as here:
+            connection, link = await used(here), here.relays["w1"]
+            fault, delivered, carried = await here.inject(kind), link.delivered, link.carried_bytes
+            connection[1].write(b"b\n")
+            while not (link.carried_bytes > carried if kind == "silence" else link.broken):
+                await asyncio.sleep(0.001)
+            await link.probe(1)  # the relay's thread has finished that step
+            assert link.is_silent_since(delivered) == (kind == "lose-request")
+            await fault.heal()
+
+    asyncio.run(play())

@@ -91,6 +91,13 @@ def test_a_correct_lock_is_valid_while_its_holder_is_paused_and_killed():
     assert (summary.verdict, [each.verified for each in summary.faults]) == ("valid", [True, True])
 
 
+def test_an_elector_is_killed_as_soon_as_it_leads():
+    """One leader is asked only once before its death, and a correct election survives that."""
+    result = run(describe("leader", ELECTOR, timeout=0.2, count=3))
+    done = "".join(each.invocation.f[0] for each in result.history.operations() if each.answer)
+    assert (result.summary.verdict, "dldl" in done) == ("valid", True)
+
+
 SERVED_LOCK = """
 exec 3<>/dev/tcp/${KINGSLAYER_SERVER/://}
 ask() { echo "$1 $KINGSLAYER_WORKER $2" >&3 && read -r said <&3 || said=lost; }
