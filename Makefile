@@ -118,9 +118,9 @@ fuzz: .venv/.kernels  ## 10,000 simulated runs (RUNS=…); then simulated Raft, 
 	$(BIN)/python -m tests.simulated $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
 
-readers: .venv/.kernels  ## fuzz the readers of EDN, CSV and JSON with atheris, each for ten minutes (SECONDS=…)
+readers: .venv/.kernels  ## fuzz the readers of EDN, CSV, JSON, logs and holds with atheris, each for ten minutes (SECONDS=…)
 	$(UV_INSTALL) --quiet --group fuzz
-	for reader in edn csv json; do \
+	for reader in edn csv json log holds; do \
 	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
 mutants: .venv/.kernels  ## small mistakes in the checkers of leases and liveness and in the judge, each of which must fail a test (15 minutes)

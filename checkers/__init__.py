@@ -60,10 +60,17 @@ TRANSACTIONS: Final[Mapping[str, Callable[..., Checker]]] = {
 }
 """The checkers of transactions over several keys."""
 
+_HOLDS: Final[Mapping[str, Callable[..., Checker]]] = {
+    "lock": partial(_create, "locks.keyed:OneHolderPerKey", "acquire"),
+    "election": partial(_create, "elections.recorded:RecordedElections"),
+    "task-claim": partial(_create, "locks.keyed:OneHolderPerKey", "claim"),
+}
+"""The checkers of what clients hold for a time. They do not search, so they have no limits."""
+
 SYNONYMS: Final = {"lin-kv": "cas-register", "txn-list-append": "list-append", "txn-rw-register": "rw-register"}
 """The models of those workloads of Maelstrom that have another name here."""
 
-MODEL_NAMES: Final = tuple(dict.fromkeys([*MODELS, "semaphore:N", *_OBJECTS, *TRANSACTIONS, *SYNONYMS]))
+MODEL_NAMES: Final = tuple(dict.fromkeys([*MODELS, "semaphore:N", *_OBJECTS, *_HOLDS, *TRANSACTIONS, *SYNONYMS]))
 """The names that `checker_for` knows."""
 
 
@@ -81,6 +88,9 @@ def checker_for(name: str, **limits: Any) -> Checker:
     name = SYNONYMS.get(name, name)
     if name in TRANSACTIONS:
         return TRANSACTIONS[name](**limits)
+    if name in _HOLDS:
+        of_search = ("time_limit_s", "max_configurations", "clock")
+        return _HOLDS[name](**{option: value for option, value in limits.items() if option not in of_search})
     if name in _OBJECTS:
         return _create(f"objects.{_OBJECTS[name]}", **limits)
     kind, _, permits = name.partition(":")

@@ -21,17 +21,18 @@ from kingslayer.checkers.models import COMPARING_CAS_REGISTER
 from kingslayer.formats import detect
 from kingslayer.formats.conventions import CONVERGENT
 from kingslayer.formats.folders import history_in
+from kingslayer.formats.grants import OPERATIONS
 from kingslayer.formats.initial import WITH_INITIAL
 from kingslayer.formats.reading import Imported
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.harness.signals.deadline import limited
 from kingslayer.harness.subjects.criteria import criteria_of
-from kingslayer.history.causes import gravest
+from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.columns import NULL
 from kingslayer.history.history import History, HistoryWarning
-from kingslayer.history.op import ANSWERS, FINAL_READ, GIVES, INITIAL
-from kingslayer.history.verdict import WORST_FIRST, OpCounts, Seconds, Summary
+from kingslayer.history.op import ANSWERS, FINAL_READ, GIVES, INITIAL, STATUS
+from kingslayer.history.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 from kingslayer.text import progress
 from kingslayer.text.printable import one_line
 from kingslayer.text.text_files import STANDARD_INPUT, name_of
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
+_TIMELESS: Final = ("two leaders in one term", "job ran twice", "value never written")
+"""No clock and no expiry explains these anomalies."""
 _MISSING: Final = ("comments", "sequential")
 """Models of elle-cli that kingslayer lacks."""
 
@@ -50,7 +53,7 @@ def _warn(text: str) -> None:
 
 
 def check(
-    path: Path | str,
+    path: Path | str | list[Path],
     model: str = "",
     time_limit_s: float | None = None,
     warn: Callable[[str], None] = _warn,
@@ -62,7 +65,7 @@ def check(
     """Check the folder of a run, or a history file.
 
     Args:
-        path: of the folder or the file.
+        path: of the folder or the file, or a list of files that are one history.
         model: its name; "" takes the checkers of the run's workload, or the model that the format implies.
         time_limit_s: after this time the verdict is unknown; None: the limit of the checker.
         warn: receives defects of the file. By default each is a HistoryWarning.
@@ -78,29 +81,28 @@ def check(
         UsageError: there is no such path, model or format, or choices were given for the folder of a run.
         HistoryError: the history is corrupt or empty.
     """
-    path = Path(path)
-    if not path.exists() and path != STANDARD_INPUT:
-        raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
-    path, model = _history_or_run(path), checkers.SYNONYMS.get(model, model)
+    paths = _existing(path if isinstance(path, list) else [Path(path)])
+    path, model = paths[0], checkers.SYNONYMS.get(model, model)
     limits = _limits(model, time_limit_s, consistency) | options
     if model:
         _known(model, **limits)  # report a wrong name before reading a long file
     folder = RunFolder(path) if path.is_dir() else None
     start = time.perf_counter()
     progress.begin(f"reading {name_of(path)}")
-    if folder and choices != detect.NO_CHOICES:
-        hint = "remove those options, or give a history file instead of the folder"
+    if folder and (choices != detect.NO_CHOICES or model in OPERATIONS):
+        what = "--model" if model in OPERATIONS else "those options"
+        hint = f"remove {what}, or give a history file instead of the folder"
         raise UsageError(f"{path} is a stored run, so options for imported files do not apply", hint)
-    choices = replace(choices, model=model, needs_real_time=_needs_real_time(model, consistency))
+    choices = replace(
+        choices, model=model, needs_real_time=_needs_real_time(model, consistency), ttl_s=limits.get("ttl_s")
+    )
     if not folder:
         choices, limits = _for_files(model, choices, limits)
-    source = load_run(path, warn) if folder else load(path, warn, form, choices)
+    source = load_run(path, warn) if folder else load(paths, warn, form, choices)
     parse_s = time.perf_counter() - start
-    if folder is None and not len(source.history.columns):
-        raise HistoryError(
-            f"{path}: the history has no client operations",
-            "an event counts as a client operation only if its `process` field is an integer",
-        )
+    if folder is None and not len(source.history.columns) and model != "election":
+        hint = "it has only events of the nemesis or of nodes; --model election checks the statuses of nodes"
+        raise HistoryError(f"{path}: the history has no client operations", hint)
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
     summary = judge(
@@ -117,8 +119,46 @@ def check(
     progress.begin("")
     if folder is None:
         has_initial = choices.initial is not UNSET or "initial" in limits
-        summary = _of_file(summary, source, model or source.model, has_initial)
+        summary = _of_file(_settled(summary, source, choices), source, model or source.model, has_initial)
     return summary, source.history
+
+
+def _existing(paths: Sequence[Path]) -> list[Path]:
+    """Return the folder of one run, or history files."""
+    for path in paths:
+        if not path.exists() and path != STANDARD_INPUT:
+            raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
+        if path.is_dir() and len(paths) > 1:
+            raise UsageError(f"{path} is a folder, but only files can be checked as one history", "name its files")
+    return [*map(_history_or_run, paths)]
+
+
+def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Summary:
+    """Return a verdict that rests on no open question about its file, with the file's own names for clients.
+
+    Raises:
+        HistoryError: the answer to such a question may explain all anomalies.
+    """
+    anomalies, notes, named = summary.anomalies, [*source.gaps], source.history.with_names
+    if anomalies and (doubt := source.doubt()):
+        if not (certain := [each for each in anomalies if each.kind in _TIMELESS]):
+            raise HistoryError(f'{doubt.message}. That may explain the anomaly "{anomalies[0].kind}"', doubt.hint)
+        anomalies = (*certain,)
+    elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt()):
+        notes.append(f"{doubt.message}: {doubt.hint}")
+    if summary.verdict == "valid" and source.gaps:
+        summary = msgspec.structs.replace(summary, verdict="unknown", proved=(), cause=Cause.UNDECIDED)
+    if choices.model != "election" and any(op.f == STATUS for op in source.history.non_client_events):
+        notes.append("the statuses of nodes were not checked; --model election checks their terms and leaders")
+    if choices.model == "mutex" and choices.tolerance_s and not anomalies:
+        notes.append("any client may release a mutex, so a short second hold can go unnoticed; --model lock finds it")
+
+    def with_names(anomaly: Anomaly) -> Anomaly:
+        blame = anomaly.blame and msgspec.structs.replace(anomaly.blame, why=named(anomaly.blame.why))
+        return msgspec.structs.replace(anomaly, summary=named(anomaly.summary), blame=blame)
+
+    reasons = (*map(named, summary.reasons), *notes)
+    return msgspec.structs.replace(summary, anomalies=(*map(with_names, anomalies),), reasons=reasons)
 
 
 def _has_no_values(history: History) -> bool:
@@ -133,6 +173,8 @@ def _has_no_values(history: History) -> bool:
 
 def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) -> Summary:
     """Return the verdict of a file: unknown if it is not evidence, and with a hint if one may help."""
+    if model in OPERATIONS:  # their checkers weigh the evidence themselves
+        return summary
     if summary.verdict in ("valid", "invalid") and _has_no_values(source.history):
         reason = "no operation has a value, so the history proves nothing. Is a column missing or empty?"
         return msgspec.structs.replace(
@@ -341,11 +383,13 @@ def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
     return Imported(history, detect.OWN)
 
 
-def load(path: Path, warn: Callable[[str], None], form: str, choices: detect.Choices = detect.NO_CHOICES) -> Imported:
+def load(
+    path: Path | list[Path], warn: Callable[[str], None], form: str, choices: detect.Choices = detect.NO_CHOICES
+) -> Imported:
     """Return the history in a file.
 
     Args:
-        path: of the file.
+        path: of the file, or of several that are one history.
         warn: receives defects of the file.
         form: name of its format.
         choices: how to interpret the file.
@@ -354,10 +398,10 @@ def load(path: Path, warn: Callable[[str], None], form: str, choices: detect.Cho
         UsageError: there is no such format, or the path is that of a device.
         HistoryError: the file is corrupt or empty.
     """
-    if path.is_char_device() or path.is_block_device():
-        raise UsageError(
-            f"{path} is a device, not a regular file", "save the history in a file first, or give - for standard input"
-        )
+    for file in path if isinstance(path, list) else [path]:
+        if file.is_char_device() or file.is_block_device():
+            hint = "save the history in a file first, or give - for standard input"
+            raise UsageError(f"{file} is a device, not a regular file", hint)
     with _warnings_to(warn):
         return detect.load(path, form, choices)
 
@@ -393,6 +437,13 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
     name = model or source.model
     if name == COMPARING_CAS_REGISTER.name and source.comparing:
         return (checkers.Linearizable(COMPARING_CAS_REGISTER, **limits),)
+    if name.endswith("mutex") and (f := next((f for f in source.history.columns.fs if f in ("renew", "extend")), "")):
+        reason = f"{source.history.source}: the model {name} has no operation {f}"
+        raise HistoryError(reason, "for locks that expire, use --model lock")
+    if name == "task" and any(
+        each.answer and each.answer.value is None for each in source.history.operations(["claim"])
+    ):
+        raise HistoryError(f"{source.history.source}: a claim has no epoch", "for such claims, use --model task-claim")
     if name:
         return (checkers.checker_for(name, **limits),)
     if record is None:

@@ -96,7 +96,8 @@ def sentence(summary: Summary, history: History) -> str:
         "unknown": "No anomaly was found, but a part of the history could not be decided:",
         "error": f"No anomaly was found, but that is not evidence of a correct {subject}:",
     }
-    return f"{size} {meaning[summary.verdict]}"
+    is_of_logs = not keys and not history.clock.unit  # the logs of servers have no operations
+    return f"{size} " * (not is_of_logs) + meaning[summary.verdict]
 
 
 def remarks(summary: Summary) -> tuple[str, ...]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final
 
 from msgspec import UNSET, structs
 
-from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.history import NEVER, FaultWindow, History
 from kingslayer.history.op import CLIENT, INITIAL, NEMESIS, Op
 from kingslayer.reports import phrases, words
 from kingslayer.reports.vocabulary import vocabulary
@@ -74,6 +74,7 @@ class Events:
     """Finds events by their index, and the other event of the same operation."""
 
     def __init__(self, history: History) -> None:
+        self._history = history
         self._events = history.events
         self._clock = history.clock
         self._of_workers = vocabulary(history).of_workers
@@ -100,6 +101,8 @@ class Events:
         times = {op.time for call in calls.values() for op in call if op and op.process != INITIAL}
         texts = dict(zip(times, self._clock.texts(*times), strict=True))
         found = (_span(*call, beside, texts, self._row, self._of_workers) for call in calls.values())
+        named = self._history.with_names
+        found = (replace(span, process=named(span.process), did=named(span.did)) for span in found)
         return tuple(sorted(found, key=lambda span: span.begins))
 
     def _call(self, row: int) -> tuple[Op, Op | None]:
@@ -111,6 +114,10 @@ class Events:
 
     def _partner(self, row: int) -> Op | None:
         op = self._events[row]
+        if type(op.process) is int and (columns := self._history.paired) is not None:  # its operations may overlap
+            own, others = (columns.invoke, columns.complete)[:: 1 if op.type == "invoke" else -1]
+            if len(found := others[own == row]):
+                return None if found[0] == NEVER else self._events[int(found[0])]
         step = 1 if op.type == "invoke" else -1
         at = row + step
         while 0 <= at < len(self._events):

@@ -72,7 +72,7 @@ class Elections:
         for key, sightings in elections.items():
             led = certain_holds(held.get(key, []))
             found += two_in_one_term(sightings)
-            found += _older_terms(sightings)
+            found += older_terms(sightings)
             found += _without_campaign(sightings, campaigns[key])
             found += _after_resigning(sightings, held.get(key, []))
             found += _at_once(led)
@@ -101,7 +101,7 @@ def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any,
     return campaigns, looks
 
 
-def _older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
+def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
     """Find sightings of an older term than somebody knew before, or than the same watch showed before."""
     known = sorted(sightings, key=lambda each: each.end_ns)
     greatest = list(accumulate(known, _later_term))

@@ -7,18 +7,18 @@ from collections.abc import Iterable, Iterator
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history.leaders import CAMPAIGN, WATCH, Sighting
-from kingslayer.history.op import STATUS
+from kingslayer.history.op import STATUS, freeze
 
 
 def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
     """Yield a finding for each term with more than one leader.
 
     Args:
-        sightings: of one election, or of the cluster. Each shows a leader and its term as they were at one moment.
+        sightings: each shows a leader and its term as they were at one moment.
     """
-    first: dict[int, dict[str, Sighting]] = {}
+    first: dict[tuple[object, int], dict[str, Sighting]] = {}
     for sighting in sorted(sightings, key=lambda each: each.end_ns):
-        known = first.setdefault(sighting.term, {})
+        known = first.setdefault((freeze(sighting.election), sighting.term), {})
         before = known.get(sighting.leader)
         if before is None or (sighting.itself and not before.itself):  # a leader's own answer is the best evidence
             known[sighting.leader] = sighting
@@ -27,7 +27,8 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
             continue
         one, other = sorted(leaders.values(), key=lambda each: (not each.itself, each.end_ns))[:2]
         times = seconds(one.end_ns, other.end_ns)
-        summary = f"{saw(one)} at {times[0]}, but {saw(other)} at {times[1]}: a term has at most one leader"
+        summary = f"{saw(one)} at {one.line or times[0]}, but {saw(other)} at {other.line or times[1]}"
+        summary += ": a term has at most one leader"
         yield Finding("two leaders in one term", summary, events_of(one, other), one.election)
 
 

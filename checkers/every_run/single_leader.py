@@ -11,6 +11,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import Status, of_nodes, statuses
+from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
 
@@ -29,9 +30,15 @@ class SingleLeader:
     Why it is sound: the role, term and leader in an atomic status were true together at some moment between question
     and answer. A term keeps its leader for ever, so these moments need not be compared. A term went back only if the
     second question was asked after the first answer, and no fault that may have restarted the server lies between them.
+
+    Args:
+        are_atomic: all statuses are atomic, even if they do not say so.
     """
 
     name = "single leader"
+
+    def __init__(self, *, are_atomic: bool = False) -> None:
+        self._are_atomic = are_atomic
 
     def check(self, history: History) -> Verdict:
         """Compare all statuses.
@@ -40,7 +47,7 @@ class SingleLeader:
             HistoryError: an event is not a status.
         """
         told = statuses(history)
-        evidence = [status for status in told if status.atomic and status.term is not None]
+        evidence = [status for status in told if (status.atomic or self._are_atomic) and status.term is not None]
         unused = not evidence and any(status.term is not None for status in told)
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
         found = [*two_in_one_term(of_nodes(evidence)), *_went_back(evidence, history.faults)]
@@ -49,10 +56,10 @@ class SingleLeader:
 
 def _went_back(told: Sequence[Status], faults: Sequence[FaultWindow]) -> Iterator[Finding]:
     """Yield a finding for each node whose term decreased, at the first time."""
-    by_node: dict[str, list[Status]] = defaultdict(list)
+    by_node: dict[tuple[str, object], list[Status]] = defaultdict(list)
     for status in told:
-        by_node[status.node].append(status)
-    for node, reported in by_node.items():
+        by_node[status.node, freeze(status.events[-1].key)].append(status)
+    for (node, _), reported in by_node.items():
         restarts = [fault for fault in faults if fault.has(Effect.RESTARTS) and fault.may_hit(node)]
         highest = reported[0]
         for status in reported:

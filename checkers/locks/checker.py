@@ -50,9 +50,7 @@ class MutualExclusion:
         """
         locks = holds(history, LOCKS).values()
         found = [
-            finding
-            for held in locks
-            for finding in (*_double_grants(held), *_same_tokens(held), *_smaller_tokens(held), *_stale_writes(held))
+            finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))
         ]
         has_tokens = any(sum(hold.token is not None for hold in held) > 1 for held in locks)
         return verdict_of(
@@ -73,6 +71,11 @@ def _double_grants(held: Sequence[Hold]) -> Iterator[Finding]:
             f"it from {begin} {one.certain.until(end)}"
         )
         yield both_held("double grant", summary, one, other)
+
+
+def wrong_tokens(held: Sequence[Hold]) -> list[Finding]:
+    """Return the grants whose token did not grow. `held` is of one lock, in the order in which the grants returned."""
+    return [*_same_tokens(held), *_smaller_tokens(held)]
 
 
 def _same_tokens(held: Sequence[Hold]) -> Iterator[Finding]:

@@ -30,7 +30,7 @@ class OwnerMutex(ObjectChecker):
     release.
 
     Cost: O(n log n), for sorting. If a process went on after an operation of unknown outcome (kingslayer retires such a
-    process), the general search decides.
+    process), or if its operations overlap in a file with uncertain times, the general search decides.
 
     Why it is sound, and exact: a process does one operation after the other, so its acquires and releases must
     alternate. An acquire of unknown outcome is the last operation of its process, so a linearization can leave it out.
@@ -99,6 +99,8 @@ def _holds(item: Object) -> _Holds:
     follows = np.append(owner[order][1:] == owner[order][:-1], False)
     if np.any(follows & (item.ret[order] == NEVER_COMPLETES)):
         raise NotEligible("a process invoked another operation after one whose outcome is unknown")
+    if np.any(follows[:-1] & (item.ret[order][:-1] > item.invoke[order][1:])):
+        raise NotEligible("operations of one process overlap, because their times are uncertain")
     releases = np.zeros(len(order), bool)
     releases[item.of("release")] = True
     is_release, certain = releases[order], item.ret[order] != NEVER_COMPLETES

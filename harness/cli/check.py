@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import gc
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +16,7 @@ import click
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
-from kingslayer.harness.cli.model_options import model_options, take_model
+from kingslayer.harness.cli.model_options import duration, model_options, take_model
 from kingslayer.options.click_types import NumberRange
 from kingslayer.text import progress
 from kingslayer.text.printable import one_line
@@ -23,6 +24,10 @@ from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 _BRIEFLY = {"valid": "true", "invalid": "false"}
+_SEPARATELY = (
+    "The files were checked separately. If they are one history, say how far their clocks differ, "
+    "as in --tolerance 100ms"
+)
 
 FORM = click.option(
     "--format",
@@ -31,7 +36,8 @@ FORM = click.option(
     default="auto",
     show_default=True,
     metavar="NAME",
-    help="Its format: jsonl, json-lines, csv, jepsen-edn, jepsen-log, porcupine-log, porcupine-kv or elle-json.",
+    help="Its format: jsonl, json-lines, csv, jepsen-edn, jepsen-log, porcupine-log, porcupine-kv, elle-json "
+    "or server-log.",
 )
 RENAME = click.option(
     "--rename",
@@ -47,6 +53,26 @@ RENAME = click.option(
 @model_options
 @FORM
 @RENAME
+@click.option(
+    "--pattern",
+    "patterns",
+    multiple=True,
+    metavar="REGEX",
+    help="Read the lines of a text log that match. Its named groups give a term and its leader, or a record's fields.",
+)
+@click.option(
+    "--tolerance",
+    "tolerance_s",
+    metavar="TIME",
+    callback=duration,
+    help="Check all files as one history, in which two timestamps may be wrong by this much, such as 100ms.",
+)
+@click.option(
+    "--time-unit",
+    type=click.Choice(["s", "ms", "us", "ns"]),
+    callback=lambda _context, _option, unit: unit or "",
+    help="The unit of times that are numbers.",
+)
 @click.option(
     "--time-limit",
     metavar="SECONDS",
@@ -74,7 +100,7 @@ RENAME = click.option(
     "--report",
     metavar="FILE",
     type=click.Path(path_type=Path),
-    help="Write an HTML report to this file. Only for a single PATH.",
+    help="Write an HTML report to this file. Only for a single history.",
 )
 @click.option("--brief", is_flag=True, help="Print each PATH, a tab, and true, false or unknown, as elle-cli does.")
 @options.AS_JSON
@@ -92,42 +118,41 @@ def check(
     """Check recorded histories.
 
     PATH is the folder of a run, a folder in Jepsen's store, a history file, or - for standard input. A file can come
-    from kingslayer, Jepsen, Knossos, Porcupine or elle-cli, or be plain JSON lines or CSV.
+    from kingslayer, Jepsen, Knossos, Porcupine or elle-cli, or be plain JSON lines, CSV or a text log.
     """
     with _fast_imports():
-        from kingslayer.formats.detect import Choices
+        from msgspec.structs import replace
+
+        from kingslayer.formats.detect import Choices, are_server_logs
         from kingslayer.formats.names import Renames
         from kingslayer.harness.check import check, together, write_report
 
     _show_progress()
-    if report and len(paths) > 1:
-        raise UsageError("--report works only with a single history", "check each history with a command of its own")
-    if report and report.exists() and paths[0].exists() and report.samefile(paths[0]):
+    if report and report.exists() and any(path.exists() and report.samefile(path) for path in paths):
         raise UsageError(f"{report}: the report would overwrite the history", "choose another file with --report")
-    choices["renames"] = Renames.parse(renames)
     model, consistency, of_model = take_model(choices)
-    found = {}
+    choices |= {"renames": Renames.parse(renames), "patterns": _compiled(choices["patterns"])}
     paths = (*dict.fromkeys(paths),)
-    for path in paths:
-        chosen = Choices(**choices, is_last=path == paths[-1])
-        summary, history = check(
-            path,
-            model,
-            options.either(seconds, "time_limit", time_limit),
-            output.warn,
-            form,
-            chosen,
-            consistency,
-            **of_model,
-        )
-        found[str(path)] = summary
+    is_one = choices["tolerance_s"] is not None or are_server_logs(paths, form, Choices(**choices, model=model))
+    histories = [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one else [[path] for path in paths]
+    if report and len(histories) > 1:
+        raise UsageError("--report works only with a single history", "check each history with a command of its own")
+    found, limit_s = {}, options.either(seconds, "time_limit", time_limit)
+    for files in histories:
+        chosen, name = Choices(**choices, is_last=files is histories[-1]), ", ".join(map(str, files))
+        summary, history = check(files, model, limit_s, output.warn, form, chosen, consistency, **of_model)
+        found[name] = summary
         if brief and not as_json:
-            say(f"{one_line(str(path))}\t{_BRIEFLY.get(summary.verdict, 'unknown')}")
+            say(f"{one_line(name)}\t{_BRIEFLY.get(summary.verdict, 'unknown')}")
         elif not as_json:
-            output.result(summary, history, title=one_line(str(path)) if len(paths) > 1 else "")
+            output.result(summary, history, title=one_line(name) if len(histories) > 1 else "")
         if summary.interrupted:
             break
     summary = together(found) if len(found) > 1 else summary
+    if len(found) > 1 and not any(path.is_dir() for path in paths):
+        summary = replace(summary, reasons=(*summary.reasons, _SEPARATELY))
+        if not as_json:
+            say(f"\n{_SEPARATELY}", err=brief)
     if as_json:
         output.json_result(summary)
     if report:
@@ -138,6 +163,14 @@ def check(
         else:
             say(one_line(f"report: {report}"), err=True)
     return summary.exit_code
+
+
+def _compiled(patterns: tuple[str, ...]) -> tuple[re.Pattern[str], ...]:
+    if not patterns:
+        return ()
+    from kingslayer.formats.text_logs import compiled
+
+    return compiled(patterns)
 
 
 @contextmanager

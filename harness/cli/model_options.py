@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from fractions import Fraction
 from typing import Any, Final, NamedTuple
@@ -18,6 +19,22 @@ def _amount(_context: click.Context, _option: click.Parameter, text: str | None)
     return None if text is None else Fraction(text)
 
 
+def duration(_context: click.Context, option: click.Parameter, text: str | None) -> float | None:
+    """Return the seconds in the value of an option. A time to live may be "never", and not 0."""
+    if text is None:
+        return None
+    from kingslayer.formats.times import read_duration_s
+
+    is_ttl = option.name == "ttl_s"
+    if is_ttl and text == "never":
+        return math.inf
+    if (seconds := read_duration_s(text, "s")) is None or seconds > 1e9 or (is_ttl and not seconds):
+        raise click.BadParameter(
+            f"{text!r} is not a valid duration; write it like 250ms, 30s or 5m{', or never' * is_ttl}"
+        )
+    return seconds
+
+
 def _no_files(_context: click.Context, _option: click.Parameter, folder: str | None) -> None:
     if folder:
         output.warn(f"nothing is written to {folder}; --report FILE writes a page with a picture of each anomaly")
@@ -32,6 +49,15 @@ _IGNORED: Final = (
     ("--max-transfer",),
 )
 """Options of elle-cli that have no bearing on a verdict here."""
+
+_OF_MODELS: Final = {
+    "total_amount": ("bank",),
+    "allow_negative_balances": ("bank",),
+    "ttl_s": ("lock", "election", "task-claim"),
+    "at_most_once": ("task-claim",),
+    "atomic_statuses": ("election",),
+}
+"""The arguments of checkers, each with the models that take it."""
 
 _OPTIONS: Final = (
     click.option(
@@ -64,6 +90,15 @@ _OPTIONS: Final = (
         help="The expected total of all bank accounts. By default, the total that most reads saw.",
     ),
     click.option("--allow-negative-balances", "-n", is_flag=True, help="Accounts of a bank may be overdrawn."),
+    click.option(
+        "--ttl",
+        "ttl_s",
+        metavar="TIME",
+        callback=duration,
+        help="How long a lock, a leadership or a claim lasts without a renewal, such as 30s, or never.",
+    ),
+    click.option("--at-most-once", is_flag=True, help="No task may be claimed again, even after a failure."),
+    click.option("--atomic-statuses", is_flag=True, help="Each status gives a node's role and term of one moment."),
     click.option("--directory", "-d", hidden=True, expose_value=False, callback=_no_files),
     click.option("--verbose", "-v", hidden=True, expose_value=False, is_flag=True),
     *(click.option(*names, hidden=True, expose_value=False) for names in _IGNORED),
@@ -102,10 +137,10 @@ def take_model(given: dict[str, Any]) -> ModelChoice:
         from kingslayer.checkers.transactions.levels import STRONGEST, forbidding, names_in  # most checks need none
 
         levels = [*(levels or [STRONGEST]), *map(forbidding, names_in(anomalies))]
-    options = {name: given.pop(name) for name in ("total_amount", "allow_negative_balances")}
+    options = {name: given.pop(name) for name in _OF_MODELS}
     options = {name: value for name, value in options.items() if value is not None and value is not False}
-    if options and model != "bank":
-        raise UsageError(
-            f"--{next(iter(options)).replace('_', '-')} applies only to the model bank", "add --model bank"
-        )
+    for name in options:
+        if model not in (models := _OF_MODELS[name]):
+            flag = name.removesuffix("_s").replace("_", "-")
+            raise UsageError(f"--{flag} applies only to the model {' or '.join(models)}", f"add --model {models[0]}")
     return ModelChoice(model, ",".join(levels), options)

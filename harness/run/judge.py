@@ -100,7 +100,7 @@ def judge(
     counts = history.counts()
     status = "error" if problems and verdict.status != "invalid" else verdict.status
     causes = [verdict.cause, *(each.cause for each in problems), Cause.INTERRUPTED if interrupted else Cause.UNDECIDED]
-    if status == "valid" and not counts.ok:
+    if status == "valid" and not counts.ok and (of_run or not _has_only_statuses(history)):
         status, causes = "unknown", [*causes, Cause.TOO_FEW_OPERATIONS]
         why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
         remarks = (why, *remarks)
@@ -119,6 +119,11 @@ def judge(
         reasons=(*verdict.reasons, *remarks, *early, *_notes(history, end)),
         interrupted=interrupted,
     ).with_problems(problems)
+
+
+def _has_only_statuses(history: History) -> bool:
+    """Return whether a history is that of servers' logs, which have no clients."""
+    return not len(history.columns) and any(op.f == STATUS for op in history.non_client_events)
 
 
 def _check_all(

@@ -43,6 +43,7 @@ FILES = {
     "how-to-functions.md": {"test_queue.py": "python"},
     "how-to-import.md": {"ops.csv": "text"},
     "how-to-jobs.md": {"test_jobs.py": "python"},
+    "how-to-logs.md": {"raft.log": "text", "locks.csv": "csv"},
     "how-to-model.md": {"check_stack.py": "python", "history.jsonl": "json"},
     "how-to-night.md": {"night.toml": "toml"},
 }

@@ -1,36 +1,24 @@
-"""Translates how other tools say that an operation failed, what it returned, and that it is special."""
+"""Translates how other tools say what an operation returned, and that it is special."""
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from kingslayer.formats.names import FINAL_MARK, SEEK_MARK
+from kingslayer.formats.names import FINAL_MARK, SEEK_MARK, plain
 from kingslayer.formats.records import Records
-from kingslayer.history.columns import FAIL, INFO, NEVER
-from kingslayer.history.op import FINAL_READ, TRIES
+from kingslayer.history.columns import NEVER
+from kingslayer.history.op import FINAL_READ
 
 CONVERGENT: Final = ("broadcast", "g-set", "g-counter", "pn-counter")
 """The models in which only the final reads must be right."""
 
-_TOKENS: Final = ("fencing-token", "fencing_token", "fencingtoken", "fence", "token")
+TOKENS: Final = ("fencing-token", "fencing_token", "fencingtoken", "fence", "token")
 
 Rows = NDArray[np.int64]
-
-
-def take_false_results(records: Records, invoked: Rows, completed: Rows) -> None:
-    """Let an operation fail that only tries, such as a cas, and returned false.
-
-    A cas that expected false may have returned the value that it replaced, so its outcome is unknown.
-    """
-    values, tried = records.values, records.are_ok(completed) & records.named(invoked, *TRIES)
-    if tried.any() and (false := [number for number, item in enumerate(values.items) if item is False]):
-        refused = tried & np.isin(records.value[completed], false)
-        asked = records.value[invoked[refused]]
-        records.type[completed[refused]] = np.where(np.isin(values.first[asked], false), INFO, FAIL)
-        records.value[completed[refused]] = asked
 
 
 def take_marks(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
@@ -45,25 +33,33 @@ def take_marks(records: Records, invoked: Rows, completed: Rows, model: str) -> 
                 records.f[rows] = records.fs.index(name)
 
 
-def take_tokens(records: Records, invoked: Rows, completed: Rows) -> None:
-    """Replace the value of an ok acquire by its fencing token, if the value is a map that contains one."""
-    rows = completed[records.are_ok(completed) & records.named(invoked, "acquire", "lock")]
-    if not len(rows):
-        return
-    items = records.values.items
-    numbers = sorted({*records.value[rows].tolist()})
-    tokens = {number: token for number in numbers if (token := _token(items[number])) is not None}
+def take_tokens(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
+    """Replace the value of an ok acquire by its fencing token, if that is in a map, in a field of its own, or text."""
+    items, tokens = records.values.items, {}
+    for row in completed[records.are_ok(completed) & records.named(invoked, "acquire", "lock")].tolist():
+        if type(answer := items[records.value[row]]) is int:
+            continue
+        found = [token_in(answer)]
+        if model == "fenced-mutex":
+            found += [integer(answer), token_in(records.members(row).others)]
+        if (token := next((each for each in found if each is not None), None)) is not None:
+            tokens[row] = token
     if not tokens:
         return
     number_of = {item: number for number, item in enumerate(items) if type(item) is int}
     fresh = [token for token in dict.fromkeys(tokens.values()) if token not in number_of]
     number_of |= dict(zip(fresh, records.values.add(fresh).tolist(), strict=True))
-    for row in rows[np.isin(records.value[rows], list(tokens))].tolist():
-        records.value[row] = number_of[tokens[int(records.value[row])]]
+    records.value[[*tokens]] = [number_of[token] for token in tokens.values()]
 
 
-def _token(item: Any) -> int | None:
-    if not isinstance(item, dict):
-        return None
-    plain = {name.removeprefix(":").lower(): value for name, value in item.items()}
-    return next((plain[name] for name in _TOKENS if type(plain.get(name)) is int), None)
+def token_in(item: Any) -> int | None:
+    """Return the fencing token in a map; None if there is none."""
+    fields = {plain(name): value for name, value in item.items()} if isinstance(item, dict) else {}
+    return next((token for name in TOKENS if (token := integer(fields.get(name))) is not None), None)
+
+
+def integer(value: Any) -> int | None:
+    """Return the integer that is written as 42, 42.0 or "00042"; None for any other value."""
+    if type(value) is str:
+        return int(value) if re.fullmatch(r" *[+-]?[0-9]{1,64} *", value) else None
+    return int(value) if type(value) is int or (type(value) is float and value.is_integer()) else None

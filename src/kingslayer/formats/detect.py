@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import numpy as np
 from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.formats.answers import MAY_REFUSE, meaning
+from kingslayer.formats.clocks import joined, refuse_wraparound, set_unit, widened
+from kingslayer.formats.grants import OPERATIONS
 from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.reading import Imported, Reading, interpret
-from kingslayer.formats.records import HINT
+from kingslayer.formats.records import HINT, Records
 from kingslayer.formats.text import Text
+from kingslayer.formats.times import is_infinite
+from kingslayer.formats.unknown_members import USUAL_NAMES
 from kingslayer.history.columns import NULL, OK
 from kingslayer.history.history import History, NotInOrder
 from kingslayer.history.lines import Lines, is_event, without_collections
@@ -26,6 +32,7 @@ from kingslayer.text.text_files import name_of
 AUTO: Final = "auto"
 OWN: Final = "jsonl"
 JSON_LINES: Final = "json-lines"
+SERVER_LOG: Final = "server-log"
 _READERS: Final = {
     "jepsen-edn": ("jepsen_maps", "read_edn"),
     "jepsen-log": ("jepsen_log", "read_log"),
@@ -35,7 +42,7 @@ _READERS: Final = {
     JSON_LINES: ("jepsen_maps", "read_json_lines"),
     "csv": ("table", "read_table"),
 }  # module and function, imported only for files of other tools
-FORMATS: Final = (AUTO, OWN, *_READERS)
+FORMATS: Final = (AUTO, OWN, *_READERS, SERVER_LOG)
 """The values of --format."""
 
 _OF_ELLE_CLI: Final = {"edn": "jepsen-edn", "json": AUTO}
@@ -44,6 +51,7 @@ _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")  # +1 and -1
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[{]}"))
 _SURELY_A_HEADER: Final = 3  # names of members in one line
 _SHORT_READ: Final = re.compile(rb'r(?:ead)?"\s*,\s*(?:"[^"]*"|[^,\[\]]+|\[[^\[\]]*\])\s*\]')  # ["r", key]
+_OF_HISTORIES: Final = re.compile(r'"f"\s*:|:f\s+:|\s:invoke\s+:', re.IGNORECASE)
 _JSON_OBJECT: Final = re.compile(r"\{\s*[\"}]")
 _JSON_ARRAY: Final = re.compile(r"\[\s*\{\s*[\"}]")
 _EDN_BLANK: Final = r"(?:[\s,]|;[^\n]*+)*+"  # possessive, or a text that does not match takes exponential time
@@ -64,6 +72,10 @@ class Choices:
         renames: other names for members, types and operations.
         needs_real_time: the check asks which operations overlap, so a file must have invocations.
         is_last: no further file is read with these renames, so each of them must have matched something.
+        patterns: the files are free text, and these regular expressions find its records or its leaders.
+        tolerance_s: by how much two timestamps may be wrong against each other; None if the user did not say.
+        time_unit: of times that are numbers: s, ms, us or ns; "" if the user did not say.
+        ttl_s: the time to live that the user gave.
     """
 
     keyed: bool | None = None
@@ -73,23 +85,28 @@ class Choices:
     renames: Renames = NO_RENAMES
     needs_real_time: bool = True
     is_last: bool = field(default=True, compare=False)
+    patterns: tuple[re.Pattern[str], ...] = ()
+    tolerance_s: float | None = None
+    time_unit: str = ""
+    ttl_s: float | None = None
 
     def applied_to(self, reading: Reading) -> Reading:
         """Return the rules of a format with the user's choices."""
         keyed = reading.keyed if reading.keyed or self.keyed is None else self.keyed  # an export knows its keys
         nil_is_unknown = reading.nil_is_unknown and not self.nil_is_a_value
         given = {"initial": self.initial, "model": self.model, "needs_real_time": self.needs_real_time}
+        given |= {"renames": self.renames, "has_ttl": self.ttl_s is not None}
         return replace(reading, keyed=keyed, nil_is_unknown=nil_is_unknown, **given)
 
 
 NO_CHOICES: Final = Choices()
 
 
-def load(path: Path, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
+def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
     """Read a history of any known format.
 
     Args:
-        path: of the file; "-" is standard input.
+        path: of the file, or of several that are one history; "-" is standard input.
         name: of the format; "auto" recognizes it by the content.
         choices: how to interpret the file.
 
@@ -100,20 +117,64 @@ def load(path: Path, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
     name = _OF_ELLE_CLI.get(name, name)
     if name not in FORMATS:
         raise UsageError(f"unknown format {name!r}", f"choose one of {', '.join(FORMATS)}")
+    paths = [*path] if isinstance(path, list | tuple) else [cast(Path, path)]
     try:
-        return read(Text.of(path), name, choices)
+        if choices.patterns or are_server_logs(paths, name, choices):
+            return _of_logs(paths, name, choices)
+        if len(paths) == 1:
+            return read(Text.of(paths[0]), name, choices)
+        files = [replace(Text.of(each), client=name_of(each)) for each in paths]
+        forms = [_checked_format(file, name, choices) for file in files]
+        parts = [_records(file, form, choices) for file, form in zip(files, forms, strict=True)]
+        return _interpreted(parts, forms[0], choices)
     except MemoryError:
-        reason = f"{name_of(path)}: the file is too large for the memory that this process may use"
+        reason = f"{name_of(paths[0])}: the file is too large for the memory that this process may use"
         raise HistoryError(reason, "allow the process more memory, or split the history by key") from None
+
+
+def are_server_logs(paths: Sequence[Path], name: str, choices: Choices) -> bool:
+    """Return whether files are the logs of servers, and not records of operations. A pipe cannot be looked at twice."""
+    if choices.patterns:
+        return "f" not in choices.patterns[0].groupindex
+    if name != AUTO or choices.model != "election" or choices.renames or any(path.is_dir() for path in paths):
+        return name == SERVER_LOG
+    from kingslayer.formats.table import find_header
+    from kingslayer.formats.text_logs import pieces_of
+
+    heads = (next(pieces_of(path))[: 1 << 16] for path in paths if path.is_file())
+    return not any(
+        _OF_HISTORIES.search(head) or find_header(head, others=USUAL_NAMES).known >= _SURELY_A_HEADER for head in heads
+    )
+
+
+def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
+    from kingslayer.formats.server_logs import read_server_logs
+    from kingslayer.formats.text_logs import pieces_of, read_operations
+
+    logs, patterns = {name_of(path): pieces_of(path) for path in paths}, choices.patterns
+    if not are_server_logs(paths, name, choices):
+        found = (read_operations(*log, patterns, choices.renames, log[0] * (len(logs) > 1)) for log in logs.items())
+        return _interpreted([(records, Reading()) for records in found], "text", choices)
+    if choices.model not in ("", "election"):
+        raise UsageError("terms and leaders in a log can be checked only as an election", "use --model election")
+    if choices.ttl_s is not None or choices.renames:
+        raise UsageError("--ttl and --rename do not apply to the logs of servers", "leave them out")
+    return read_server_logs(logs, patterns)
+
+
+def _checked_format(file: Text, name: str, choices: Choices) -> str:
+    form = _format_of(file, choices.renames) if name == AUTO else name
+    file.refuse_long_events(b"{" if form in _WITHOUT_LINES else b"\n")
+    return form
 
 
 def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
     """Return the history in a text, as `load` does."""
-    form = _format_of(file, choices.renames) if name == AUTO else name
-    file.refuse_long_events(b"{" if form in _WITHOUT_LINES else b"\n")
+    form = _checked_format(file, name, choices)
     if form != OWN:
         return _foreign(file, form, choices)
-    if choices.keyed or choices.renames or choices.initial is not UNSET:
+    needs_clock = choices.model in OPERATIONS or choices.tolerance_s is not None or choices.time_unit
+    if needs_clock or choices.keyed or choices.renames or choices.initial is not UNSET:
         return _foreign(file, JSON_LINES, choices)
     try:
         history = History.decode(file.data, Path(file.path))
@@ -140,7 +201,7 @@ def _is_as_recorded(history: History, choices: Choices) -> bool:
         return False
     if any(NO_RENAMES.operation(f) != f for f in columns.fs) or (choices.keyed is None and _asks_with_key(history)):
         return False
-    if _has_returned_false(history):
+    if _may_have_refusals(history, choices.model) or is_infinite(history.events[-1].time):
         return False
     if "write" not in columns.fs:
         return True
@@ -148,14 +209,21 @@ def _is_as_recorded(history: History, choices: Choices) -> bool:
     return not np.any(writes & (columns.value == NULL) & (columns.result != NULL))
 
 
-def _has_returned_false(history: History) -> bool:
-    """Return whether an operation that only tries, such as a cas, is ok with the value false. No run records that."""
+def _may_have_refusals(history: History, model: str) -> bool:
+    """Return whether an ok operation has an answer that may say otherwise, or a lock has details that need a look."""
     columns = history.columns
-    tries = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in TRIES]) & (columns.outcome == OK)
+    names = (*MAY_REFUSE, *GIVES) if model else TRIES
+    tries = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in names]) & (columns.outcome == OK)
     if not tries.any():
         return False
-    results = columns.result[tries & (columns.result != columns.value)]
-    return any(columns.values[number] is False for number in {*results.tolist()})
+    if model.endswith("mutex") and np.any(columns.value != NULL):
+        return True
+    answers = (columns.values[each] for each in {*columns.result[tries & (columns.result != columns.value)].tolist()})
+    if not model:
+        return any(answer is False for answer in answers)
+    if any(f in TRIES for f in columns.fs):
+        return any(answer is not None and not (type(answer) is int and answer > 0) for answer in answers)
+    return any(meaning(answer) in ("fail", "info") for answer in answers if type(answer) is not int)
 
 
 def _may_be_too_deep(file: Text, history: History) -> bool:
@@ -177,15 +245,52 @@ def _asks_with_key(history: History) -> bool:
 
 
 def _foreign(file: Text, form: str, choices: Choices) -> Imported:
-    model = "kv" if form == "porcupine-kv" else ""
-    module, function = _READERS[form]
+    with without_collections():
+        return _interpreted([_records(file, form, choices)], form, choices)
+
+
+def _records(file: Text, form: str, choices: Choices) -> tuple[Records, Reading]:
+    module, function = _READERS[JSON_LINES if form == OWN else form]
     reader = getattr(import_module(f"kingslayer.formats.{module}"), function)
     texts = {"texts": True} if choices.model == "kv" and form in ("csv", "jepsen-edn") else {}
-    with without_collections():
-        records, reading = reader(file, choices.renames, **texts)
-        if choices.is_last:
-            choices.renames.refuse_unused(file.path)
-        found = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
+    records, reading = reader(file, choices.renames, **texts)
+    return records, reading
+
+
+def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: Choices) -> Imported:
+    """Return the one history in the records of one or more files."""
+    model, tolerance_s = "kv" if form == "porcupine-kv" else "", choices.tolerance_s
+    files = [records for records, _ in parts if len(records)] or [parts[0][0]]
+    if len({(reading.keyed, reading.failed_cas_compares) for _, reading in parts}) > 1:
+        raise HistoryError(f"{files[0].path}: the files have different formats", "export all of them as jepsen-edn")
+    reading = replace(parts[0][1], nil_is_unknown=any(each.nil_is_unknown for _, each in parts))
+    expires, is_joined = choices.ttl_s not in (None, np.inf), len(files) > 1
+    if (
+        option := "--tolerance" * bool(tolerance_s or is_joined)
+        or "--ttl" * expires
+        or (choices.time_unit and "--time-unit")
+    ):
+        for records in files:
+            set_unit(records, choices.time_unit, option)
+    records = joined(files) if is_joined else files[0]
+    refuse_wraparound(records)
+    if choices.is_last:
+        choices.renames.refuse_unused(records.path, but_types=True)  # those may match answers
+    found = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
+    if choices.is_last:
+        choices.renames.refuse_unused(records.path)
+    if tolerance_s is not None:
+        remark = f"the {len(parts)} files were checked as one history. " * is_joined
+        remark += f"No anomaly rests on less than {tolerance_s:g} s: each operation is shown as ending that much later"
+        remarks = [remark, *(each for each in found.remarks if not (is_joined and "sorted by" in each))]
+        found = replace(found, history=widened(found.history, round(tolerance_s * 1e9)), remarks=(*remarks,))
+    elif records.has_instants and choices.needs_real_time:
+        reason = f"{records.path}: each operation has only one timestamp, which may be earlier or later than its effect"
+        hint = (
+            "say by how much two timestamps can be wrong, as in --tolerance 100ms; if they are exact, add --tolerance 0"
+        )
+        doubt = found.doubt
+        found = replace(found, doubt=lambda: doubt() or HistoryError(reason, hint))
     return replace(found, model=model)
 
 
@@ -207,8 +312,8 @@ def _format_of(file: Text, renames: Renames) -> str:
     try:
         return detect(file.text, file.path)
     except HistoryError:
-        if known:  # the errors of a table name the columns to rename
-            return CSV
+        if known or find_header(file.head, others=USUAL_NAMES).known >= _SURELY_A_HEADER:
+            return CSV  # the errors of a table name the columns to rename
         raise
 
 
@@ -237,4 +342,7 @@ def detect(text: str, path: str) -> str:
     if _EDN.match(text):
         return EDN
     reason = f"{path}:1: not a history in a known format: it begins with {first[:40]!r}"
-    raise HistoryError(reason, f"{HINT}; name the format with --format, one of {', '.join(FORMATS[1:])}")
+    raise HistoryError(
+        reason,
+        f"{HINT}; name the format with --format, one of {', '.join(FORMATS[1:])}. For a text log, give --pattern",
+    )

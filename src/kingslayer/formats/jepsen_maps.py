@@ -9,15 +9,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats.edn import Tagged, is_sequence, read_all, read_elements
 from kingslayer.formats.edn_atoms import EdnError
 from kingslayer.formats.edn_events import scanned
+from kingslayer.formats.grants import LIKE_EXPIRY
 from kingslayer.formats.json_values import DECODER, checked
 from kingslayer.formats.maps import Maps
-from kingslayer.formats.names import NO_RENAMES, Renames
+from kingslayer.formats.names import NO_RENAMES, Renames, plain
 from kingslayer.formats.reading import Reading
 from kingslayer.formats.records import HINT, Place, Records
 from kingslayer.formats.text import Text
@@ -60,7 +62,7 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
 
 def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     """Return the events of any EDN file. This is slower than the compiled scan."""
-    maps = Maps(file.path, renames, to_json, is_edn=True)
+    maps = Maps(file.path, renames, to_json, is_edn=True, client=file.client)
     line, counted = 1, 0
     text = file.text
     try:
@@ -77,7 +79,7 @@ def _reading(text: str) -> Reading:
     if not text.startswith(HEADER):
         return JEPSEN
     words = text[len(HEADER) :].partition("\n")[0].split()
-    return Reading(failed_cas_compares=COMPARING in words, keyed=KEYED in words)
+    return Reading(failed_cas_compares=COMPARING in words, keyed=KEYED in words, is_export=True)
 
 
 def read_elle(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
@@ -95,13 +97,16 @@ def read_json_lines(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records,
     Raises:
         HistoryError: a line is malformed; the message names line, column and reason.
     """
-    return _json(file, renames, _objects), Reading()
+    return _json(file, renames, partial(_objects, renames)), Reading()
 
 
 def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[int, Any]]]) -> Records:
     text = file.text
+    if "Infinity" in text:  # Python writes it, although it is not JSON
+        ends = ["end", "return", *(old for old, new in renames.members.items() if new in ("end", "return"))]
+        text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, ends))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
     halves = _HALF.search(text) is not None
-    maps = Maps(file.path, renames, checked)
+    maps = Maps(file.path, renames, checked, client=file.client)
     line, counted = 1, 0
     try:
         for offset, value in values(text):
@@ -134,9 +139,9 @@ def malformed_edn(text: str, path: str, error: EdnError) -> HistoryError:
     return HistoryError(f"{path}:{line}:{column}: not EDN: {cut(error.reason)}", HINT)
 
 
-def _elements(text: str) -> Iterator[tuple[int, Any]]:
-    """Yield the elements of a JSON array with their offsets."""
-    at = _skip(text, 0)
+def _elements(text: str, begin: int = 0) -> Iterator[tuple[int, Any]]:
+    """Yield the elements of a JSON array with their offsets. Unless it has a `begin`, it is the whole text."""
+    at = _skip(text, begin)
     closed, at = _punctuation(text, at, "["), _skip(text, at + 1)
     if text[at : at + 1] == "]":
         closed, at = True, at + 1
@@ -147,17 +152,62 @@ def _elements(text: str) -> Iterator[tuple[int, Any]]:
         closed = _punctuation(text, at, ",]")
         at = _skip(text, at + 1)
     at = _skip(text, at)
-    if at < len(text):
+    if at < len(text) and not begin:
         raise json.JSONDecodeError("unexpected text after the array", text, at)
 
 
-def _objects(text: str) -> Iterator[tuple[int, Any]]:
+def _objects(renames: Renames, text: str) -> Iterator[tuple[int, Any]]:
     """Yield the JSON values in a text, one after the other, with their offsets."""
     at = _skip(text, 0)
     while at < len(text):
         value, end = _decode(text, at)
-        yield at, value
+        if _wraps(value, renames):
+            settings = _settings(value)
+            for offset, record in _wrapped(text, at, renames):
+                yield offset, settings | record if isinstance(record, dict) else record
+        else:
+            yield at, value
         at = _skip(text, end, _BETWEEN)
+
+
+def _is_record(value: Any, renames: Renames) -> bool:
+    names = {"f", "process", "op", "start", "call", "time", "ts", "timestamp"}
+    names |= {old.partition(".")[0] for old, new in renames.members.items() if new}
+    return isinstance(value, dict) and len(names.intersection(map(plain, value))) > 1
+
+
+def _wraps(value: Any, renames: Renames) -> bool:
+    """Return whether an object is no record, but has a list of them, as {"meta": …, "ops": […]} does."""
+    if not isinstance(value, dict) or "f" in value or "value" in value:
+        return False
+    return any(_has_records(item, renames) or _wraps(item, renames) for item in value.values())
+
+
+def _has_records(value: Any, renames: Renames) -> bool:
+    return isinstance(value, list) and any(_is_record(item, renames) for item in value)
+
+
+def _wrapped(text: str, at: int, renames: Renames) -> Iterator[tuple[int, Any]]:
+    """Yield the records in the well-formed object at an offset."""
+    while text[at] != "}":
+        name, at = _decode(text, _skip(text, at + 1))
+        value, end = _decode(text, at := _skip(text, _skip(text, at) + 1))
+        if _has_records(value, renames) and not renames.skips(name):
+            yield from _elements(text, at)
+        elif _wraps(value, renames) and not renames.skips(name):
+            yield from _wrapped(text, at, renames)
+        at = _skip(text, end)
+
+
+def _settings(wrapper: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a wrapping object that may give a time to live to all its records."""
+    found: dict[str, Any] = {}
+    for name, value in wrapper.items():
+        if isinstance(value, dict):
+            found |= _settings(value)
+        elif type(value) in (int, float, str) and LIKE_EXPIRY.search(plain(name)):
+            found[name] = value
+    return found
 
 
 def _punctuation(text: str, at: int, expected: str) -> bool:

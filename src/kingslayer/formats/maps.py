@@ -1,6 +1,7 @@
 """Turns maps into events, whether they come from EDN, JSON or the rows of a table.
 
-A map is one event, or one whole operation with its start and its end. The first map of a client decides which.
+A map is one event, or one whole operation with its start and its end, or with a single timestamp. The first map with
+a start or an invocation decides which.
 """
 
 from __future__ import annotations
@@ -17,13 +18,25 @@ from msgspec import UNSET
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
+from kingslayer.formats.answers import MAY_REFUSE
 from kingslayer.formats.edn_atoms import Keyword, Symbol
-from kingslayer.formats.names import MARKS, MEMBERS, NODE, OF_EVENTS, TYPE_NAMES, Renames, node_name, plain_name
+from kingslayer.formats.grants import is_operation
+from kingslayer.formats.names import (
+    DETAILS,
+    MARKS,
+    MEMBERS,
+    NODE,
+    OF_EVENTS,
+    TYPE_NAMES,
+    Renames,
+    node_name,
+    plain_name,
+)
 from kingslayer.formats.records import Collector, Members, Place, Records
-from kingslayer.formats.times import NUMBER, read_time
-from kingslayer.formats.unknown_members import HARMLESS, may_be_outcome, others_hint, rename_hint
+from kingslayer.formats.times import NUMBER, is_infinite, read_time
+from kingslayer.formats.unknown_members import HARMLESS, may_be_call, may_be_outcome, others_hint, rename_hint
 from kingslayer.formats.values import to_json
-from kingslayer.history.op import ANSWERS, GIVES, TRIES
+from kingslayer.history.op import ANSWERS, GIVES, is_no_client
 from kingslayer.options.limits import cut
 
 _INTEGER_MAX: Final = 2**63
@@ -47,10 +60,13 @@ class _Map:
     def lacks(self, member: str, reason: str = "") -> HistoryError:
         """Return the error of a missing member, which may be there under another name."""
         reason = reason or f"the event has no {member}"
-        if not self.others:
+        if member == "process" and NODE in self.known:
+            return self.place.error(reason, "if each node is one client, add --rename node=process")
+        if not (others := [name for name in self.others if name not in DETAILS]):
             return self.place.error(reason)
-        names = cut(", ".join(f'"{name}"' for name in self.others))
-        hint = others_hint([*self.others], self.known, member) or rename_hint([*self.others], member)
+        names = cut(", ".join(f'"{name}"' for name in others))
+        of_f = next((name for name in others if "f" not in self.known and is_operation(str(self.others[name]))), "")
+        hint = others_hint(others, self.known, member, of_f) or rename_hint(others, member)
         return self.place.error(f"{reason}; its unknown fields are {names}", hint)
 
 
@@ -62,9 +78,13 @@ class Maps:
         renames: what the user renamed.
         as_json: converts a value of the file.
         is_edn: Jepsen's tests add members such as `:keys` on purpose, so none counts as misspelt.
+        client: the process of the maps that name none.
     """
 
-    def __init__(self, path: str, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False) -> None:
+    def __init__(
+        self, path: str, renames: Renames, as_json: Callable[[Any], Any], *, is_edn: bool = False, client: str = ""
+    ) -> None:
+        self._client = client
         self._is_edn = is_edn
         self._path = path
         self._renames = renames
@@ -78,6 +98,9 @@ class Maps:
         self._are_operations: bool | None = None
         self._operations: list[tuple[int | float, int | float, str, _Map]] = []
         self._time_form = ""
+        self._undecided: list[tuple[Place, dict[Any, Any]]] = []
+        self._has_instants = False
+        self._outputs: dict[int, Any] = {}
 
     def add(self, line: int, fields: Any) -> None:
         """Add what a map describes.
@@ -88,18 +111,47 @@ class Maps:
         place = Place(self._path, line)
         if not isinstance(fields, dict):
             raise place.error(f"an event must be a map, but this one is {_shown(fields)}")
-        try:
-            if self._are_operations is None:
+        if "f" not in fields and not (self._paths or self._is_edn):
+            fields = _unwrapped(fields)
+        self._undecided.append((place, fields))
+        if self._are_operations is None:
+            try:
                 self._are_operations = self._is_operation(self._sorted(fields, place, MEMBERS))
-            found = self._sorted(fields, place, MEMBERS if self._are_operations else OF_EVENTS)
-            if self._are_operations and "start" in found.known:
-                self._keep_operation(found)
-            elif self._are_operations and type(_process(found)) is int:
+            except (ValueError, RecursionError) as error:
+                raise place.error(str(error)) from error
+        if self._are_operations is not None:
+            self._add_undecided()
+
+    def _add_undecided(self) -> None:
+        for place, fields in self._undecided:
+            try:
+                self._add_map(self._sorted(fields, place, MEMBERS if self._are_operations else OF_EVENTS))
+            except (ValueError, RecursionError) as error:  # of as_json
+                raise place.error(str(error)) from error
+        self._undecided.clear()
+
+    def _add_map(self, found: _Map) -> None:
+        known = found.known
+        if self._renames and self._renames.skips(known.get("f")):
+            return
+        if self._has_instants and self._is_client(found):
+            known["start"] = known["end"] = known["time"]
+        if self._are_operations and "start" in known:
+            self._keep_operation(found)
+        elif self._are_operations and self._is_client(found):
+            if "start" not in self._present and found.others:
                 raise found.lacks("start", "the operation has no start time")
-            else:
-                self._add_event(found, self._type(found), self._time(found, "time"))
-        except (ValueError, RecursionError) as error:  # of as_json
-            raise place.error(str(error)) from error
+            hint = "fill in `start`. If nobody knows it, use the end of this client's previous operation, or else the "
+            hint += "earliest time in the file" + "; if `end` is the only timestamp, add --rename end=time" * (
+                "start" not in self._present
+            )
+            raise found.place.error("the operation has no start time", hint)
+        elif not (self._type(found) in ("ok", "info") and is_infinite(known.get("time"))):  # that one never completed
+            self._add_event(found, self._type(found), self._time(found, "time"))
+
+    def _is_client(self, found: _Map) -> bool:
+        process = _process(found) if "process" in found.known else 0
+        return not (isinstance(process, str) and is_no_client(process, self._f(found)))
 
     def records(self) -> Records:
         """Return all events.
@@ -107,16 +159,30 @@ class Maps:
         Raises:
             HistoryError: a member of an operation is wrong, or all operations lack one.
         """
+        if self._are_operations is None:
+            self._are_operations = self._has_instants = True
+            self._add_undecided()
         self._refuse_missing()
         for start, end, outcome, found in sorted(self._operations, key=lambda each: each[:2]):
             self._add_operation(found, start, end, outcome)
         records = self._events.records()
         records.members, records.node = self._members.__getitem__, self._nodes.__getitem__
         records.has_spans, records.is_reordered = bool(self._operations), self._is_reordered()
-        if self._time_form not in ("", NUMBER):  # dates count from the first one
+        records.has_instants, records.outputs = self._has_instants and records.has_spans, self._outputs
+        records.has_types = all("type" in found.known for *_, found in self._operations)
+        records.renamed, records.time_form = {*self._renames.members} - {*DETAILS}, self._time_form or NUMBER
+        records.fields = self._present
+        records.value_names = self._written("input"), self._written("output")
+        if records.time_form != NUMBER:  # dates count from the first one
             timed = records.time != MISSING
-            records.time = np.where(timed, records.time - records.time[timed].min(), MISSING)
+            records.origin_ns = int(records.time[timed].min())
+            records.time = np.where(timed, records.time - records.origin_ns, MISSING)
         return records
+
+    def _written(self, member: str) -> str:
+        """Return what the file calls the input or the output of its operations."""
+        member = member if member in self._present else "value"
+        return next((old for old, new in self._renames.members.items() if new == member), member)
 
     def _is_reordered(self) -> bool:
         """Return whether the operations are listed newest first, or one stands after a later one of its process."""
@@ -134,7 +200,7 @@ class Maps:
     def _refuse_missing(self) -> None:
         """Refuse operations of which none has an end, or an output. They would seem unknown, or to have read null."""
         for _, _, outcome, found in self._operations:
-            if found.others and "type" not in found.known and "end" not in self._present:
+            if found.others and "type" not in found.known and "end" not in {*self._present, *found.known}:
                 raise found.lacks("end", "no operation has an end time")
             if self._present & {"input", "output", "value"} != {"input"}:
                 return
@@ -156,6 +222,7 @@ class Maps:
             elif name == NODE or name in MARKS:
                 found.known[name] = value
             elif name not in known:
+                self._present.add(name)
                 if value is not None and name not in self._harmless:
                     found.others[name] = value
             elif (name := _PORCUPINE.get(name, name)) in found.known:
@@ -168,6 +235,8 @@ class Maps:
             self._take_renamed(found, renamed)
         if found.known.get("error") == _NO_ERROR:
             del found.known["error"]
+        if self._client:
+            found.known.setdefault("process", self._client)
         self._present.update(found.known)
         if found.others and not self._is_edn:
             _refuse_misspelt(found)
@@ -183,6 +252,9 @@ class Maps:
                 found.known.setdefault(name, None)
             if value is None or not name:
                 continue
+            if name in DETAILS:
+                found.others[name] = value
+                continue
             if name == "value" and found.known.get(name) is not None:
                 name = "output"
             if name in taken and found.known[name] != value:
@@ -193,10 +265,18 @@ class Maps:
             found.known[name] = value
 
     def _is_operation(self, found: _Map) -> bool | None:
-        """Return whether a map is a whole operation; None if it may be an event of the nemesis, which says nothing."""
+        """Return whether a map is a whole operation; None if only later maps can tell."""
         if "start" in found.known:
             return "type" not in found.known or self._type(found) != "invoke"
-        return None if "process" in found.known and isinstance(_process(found), str) else False
+        if not self._is_client(found) or self._renames.skips(found.known.get("f")):
+            return None
+        if "type" in found.known and self._type(found) not in ("ok", "fail", "info"):
+            return False
+        if "time" not in found.known:
+            return "end" in found.known
+        is_call = "type" not in found.known and any(map(may_be_call, found.others.values()))
+        is_transaction = self._f(found) == "txn" or ("type" in found.known and not self._f(found))
+        return False if is_call or is_transaction else None
 
     def _keep_operation(self, found: _Map) -> None:
         """Keep an operation until all are known. They are added by their start, which orders equal times correctly."""
@@ -207,6 +287,9 @@ class Maps:
         else:
             has_error = found.has_raised or found.known.get("error")
             outcome = "ok" if "end" in found.known and not has_error else "info"
+        if is_infinite(found.known.get("end")):
+            del found.known["end"]
+            outcome = "info" if outcome == "ok" else outcome
         if outcome == "ok" and found.known.get("output") is False and self._f(found) not in ANSWERS:
             outcome = self._meaning_of_false(found)
         start = self._time(found, "start")
@@ -223,10 +306,12 @@ class Maps:
         self._operations.append((start, start if end is None else end, outcome, found))
 
     def _meaning_of_false(self, found: _Map) -> str:
-        """Return the type of an operation that returned false. For one that only tries, see conventions.py."""
+        """Return the type of an operation that returned false. For one that only tries, see answers.py."""
         if (outcome := self._renames.type("false")) in TYPE_NAMES:
             return outcome
-        if self._f(found) in (*TRIES, ""):  # one without a name is refused for that
+        if self._f(found) in (*MAY_REFUSE, "") or is_operation(
+            self._f(found)
+        ):  # one without a name is refused for that
             return "ok"
         hint = "if false means that the operation failed, add --rename false=fail; otherwise add --rename false=ok"
         raise found.place.error(
@@ -250,9 +335,10 @@ class Maps:
     def _add_event(self, found: _Map, kind: str, time: int | float | None) -> None:
         known, as_json = found.known, self._as_json
         value, f = known.get("value", UNSET), self._f(found)
-        is_refused = f in TRIES and known.get("output") is False
-        if kind == "invoke" or (self._are_operations and f in (*GIVES, "cas") and not is_refused):
+        if kind == "invoke" or (self._are_operations and f in (*GIVES, "cas")):
             value = known.get("input", value)
+            if kind == "ok" and "output" in self._present:
+                self._outputs[len(self._members)] = as_json(known.get("output"))
         else:
             value = known.get("output", value)
         has_value, marks = value is not UNSET, tuple(mark for mark in MARKS if known.get(mark))
@@ -263,7 +349,7 @@ class Maps:
             known.setdefault("process", 0)
             value = self._renames.parts(value) if f == "txn" else value
         process = _process(found)
-        if not f and type(process) is int:
+        if not f and self._is_client(found):
             raise found.lacks("f", "the operation has no name (:f)")
         self._events.add(
             found.place.line,
@@ -293,6 +379,7 @@ class Maps:
         if (written := found.known.get(member)) is None:
             return None
         if (read := read_time(written)) is None:
+            member = "time" if self._has_instants else member
             hint = "write times as numbers, or like 2025-01-31T23:59:59.123456Z"
             raise found.place.error(
                 f"the {member} is {_shown(written)}, which is neither a number nor an ISO date", hint
@@ -303,6 +390,14 @@ class Maps:
             raise found.place.error(reason, "write all times in the same format")
         self._time_form = form
         return time
+
+
+def _unwrapped(fields: dict[Any, Any]) -> dict[Any, Any]:
+    """Return a record that a logger has put into a field of its own object, with that object's other fields."""
+    names = [name for name, value in fields.items() if isinstance(value, dict) and {"f", "process"} <= value.keys()]
+    if len(names) != 1 or any(plain_name(name) in ("f", "process") for name in fields):
+        return fields
+    return {name: value for name, value in fields.items() if name != names[0]} | dict(fields[names[0]])
 
 
 def _question(parts: Any) -> Any:
@@ -349,11 +444,7 @@ def _process(found: _Map) -> int | str:
         return str(to_json(value))
     if isinstance(value, str):
         return int(value) if _DIGITS.fullmatch(value) else value
-    reason = (
-        f"the process is {_shown(value)}, but a client's process must be a non-negative integer; "
-        "only the nemesis and nodes may have names"
-    )
-    raise found.place.error(reason)
+    raise found.place.error(f"the process is {_shown(value)}, but must be a name or a non-negative integer")
 
 
 def _whole(value: Any) -> Any:

@@ -23,6 +23,10 @@ SEEK_MARK: Final = "seek-to-beginning?"
 MARKS: Final = (FINAL_MARK, SEEK_MARK)
 """Members with which Jepsen and Maelstrom make an operation special."""
 
+DETAILS: Final = ("ttl", "ttl_s", "ttl_ms", "expires", "token", "term")
+"""Fields of grants that some models read."""
+ANY_ANSWER: Final = "*"
+
 _NULL: Final = ("null", "nil")
 
 
@@ -47,9 +51,9 @@ class Renames:
     """Pairs of an old and a new name. The new name says what is renamed.
 
     - The name of a member renames a member. `a.b` is the member b inside the member a.
-    - invoke, ok, fail or info renames a type.
+    - invoke, ok, fail or info renames a type, or says what an answer means.
     - null renames a value, such as a word that stands for a missing key.
-    - The empty name says that a member does not matter.
+    - The empty name says that a member or an operation does not matter.
     - Any other name renames an operation.
 
     Attributes:
@@ -81,14 +85,14 @@ class Renames:
     def __bool__(self) -> bool:
         return bool(self.pairs)
 
-    def refuse_unused(self, path: str) -> None:
+    def refuse_unused(self, path: str, *, but_types: bool = False) -> None:
         """Check that each pair has matched something in the files that were read.
 
         Raises:
             UsageError: one has not. It is probably misspelt, and the verdict would rest on a misreading.
         """
         for old, new in self.pairs:
-            if (old, new) not in self.used:
+            if (old, new) not in self.used and not (but_types and new in TYPE_NAMES):
                 kinds = {"field": self.members, "type": self._types, "value": self._values}
                 kind = next((kind for kind, names in kinds.items() if names.get(old) == new), "operation")
                 hint = (
@@ -100,7 +104,7 @@ class Renames:
     @cached_property
     def members(self) -> dict[str, str]:
         """The new names of members; "" for those that do not matter."""
-        return {old: new for old, new in self.pairs if new in (*MEMBERS, NODE, *MARKS, "")}
+        return {old: new for old, new in self.pairs if new in (*MEMBERS, NODE, *MARKS, *DETAILS, "")}
 
     def member(self, old: str) -> str:
         """Return the new name of one of `members`, which a file has."""
@@ -109,6 +113,14 @@ class Renames:
     def type(self, written: str) -> str:
         """Return the type that a file means."""
         return self._new(self._types, plain(written), plain(written))
+
+    def outcome(self, answer: str) -> str:
+        """Return the outcome that the user has given to an answer; "" if there is none."""
+        return self._new(self._types, answer, "").replace("invoke", "")
+
+    def skips(self, f: Any) -> bool:
+        """Return whether the user has said that an operation does not matter."""
+        return self.members.get(name := plain_name(f)) == "" and not self.member(name)
 
     def operation(self, written: str) -> str:
         """Return the name of an operation. READ and ":read" are read, but a name that no model has keeps its case."""

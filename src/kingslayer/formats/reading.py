@@ -6,7 +6,9 @@ concluded from the file itself.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
@@ -15,10 +17,13 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
+from kingslayer.formats import grants
+from kingslayer.formats.answers import take_answers
 from kingslayer.formats.completions import add_invocations, has_only_completions
-from kingslayer.formats.conventions import take_false_results, take_marks, take_tokens
+from kingslayer.formats.conventions import take_marks, take_tokens
 from kingslayer.formats.initial import begin_with
 from kingslayer.formats.keys import take_keys
+from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.order import ordered, refuse_contradiction
 from kingslayer.formats.records import HINT, INVOKE, Records
 from kingslayer.formats.unknown_members import ignored, refuse_other_keys, refuse_other_times, refuse_other_values
@@ -51,6 +56,9 @@ class Reading:
         initial: the initial value of each key; UNSET: the one of the model.
         model: name of the model that the history is checked against, for `initial`.
         needs_real_time: the check asks which operations overlap, so a file must have invocations.
+        is_export: kingslayer wrote the file, so its types are final.
+        renames: say what ambiguous answers mean.
+        has_ttl: the user gave a time to live.
     """
 
     nil_is_unknown: bool = False
@@ -59,6 +67,9 @@ class Reading:
     initial: Any = UNSET
     model: str = ""
     needs_real_time: bool = True
+    is_export: bool = False
+    renames: Renames = NO_RENAMES
+    has_ttl: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +83,8 @@ class Imported:
         model: name of the model that the format implies; "" if it implies none.
         remarks: how the file was read, as sentences for a reader of the verdict.
         nil_reads: number of ok reads that say nothing, because they returned nil.
+        gaps: why the history is no evidence for a valid verdict, as sentences.
+        doubt: returns an error if an open question about the file may explain an anomaly; else None.
     """
 
     history: History
@@ -80,6 +93,8 @@ class Imported:
     model: str = ""
     remarks: tuple[str, ...] = ()
     nil_reads: int = 0
+    gaps: tuple[str, ...] = ()
+    doubt: Callable[[], HistoryError | None] = field(default=lambda: None, compare=False)
 
 
 def interpret(records: Records, reading: Reading, name: str) -> Imported:
@@ -98,19 +113,18 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     remarks: list[str] = []
     order, place = ordered(records, remarks)
     refuse_other_times(records, order)
-    remarks += ignored(records)
+    remarks += ignored(records, partial(grants.is_read, model=reading.model))
+    if reading.model in grants.OPERATIONS:
+        grants.name_operations(records, reading.model)
     if has_only_completions(records):
         order, invoked, completed = add_invocations(records, place, reading.needs_real_time, remarks)
     else:
         invoked, completed = _paired(records, place)
         refuse_contradiction(records, place, invoked, completed)
-    refuse_other_values(records, invoked, completed)
-    take_false_results(records, invoked, completed)
-    keys = take_keys(records, invoked, completed, _keyed(records, invoked, completed, reading), remarks)
-    refuse_other_keys(records, invoked, completed, keys)
+    keys = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
     _lengthen_reads(records)
     _complete(records, invoked, completed)
-    take_tokens(records, invoked, completed)
+    doubt = _take_grants(records, invoked, completed, keys, reading)
     take_marks(records, invoked, completed, reading.model)
     is_of_knossos = reading.nil_is_unknown and not records.has_spans and np.all(records.key[invoked] == ABSENT)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if is_of_knossos else 0
@@ -123,7 +137,48 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         invoked, completed, keys = begin_with(reading.initial, reading.model, records, invoked, completed, keys)
         order = np.append(np.arange(count, len(records)), order)
     history = _history(records, order, invoked, completed, keys)
-    return Imported(history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads)
+    return Imported(
+        history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads, doubt=doubt
+    )
+
+
+def _take_outcomes_and_keys(
+    records: Records, invoked: Rows, completed: Rows, reading: Reading, remarks: list[str]
+) -> NDArray[np.int32]:
+    """Correct the outcomes by the answers, and return the key of each operation."""
+    keyed, are_tasks = _keyed(records, invoked, completed, reading), reading.model == "task-claim"
+    if are_tasks and not keyed:
+        grants.take_tasks(records, invoked, completed)
+    elif not are_tasks:
+        refuse_other_values(records, invoked, completed)
+    if not reading.is_export:
+        take_answers(records, invoked, completed, reading.renames, reading.model)
+    before = records.value.copy()
+    keys = take_keys(records, invoked, completed, keyed, remarks)
+    if not reading.is_export and np.any(before != records.value):  # the answers were [key answer]
+        take_answers(records, invoked, completed, reading.renames, reading.model)
+    if not (are_tasks and np.any(keys != NULL)):
+        refuse_other_keys(records, invoked, completed, keys)
+    return keys
+
+
+def _take_grants(
+    records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32], reading: Reading
+) -> Callable[[], HistoryError | None]:
+    """Read tokens, terms and times to live, and return `Imported.doubt`."""
+    if reading.model not in grants.OPERATIONS and {"acquire", "lock"}.isdisjoint(records.fs) and not records.has_spans:
+        return lambda: None
+    model, values = reading.model, records.value.copy()
+    is_one_lock = model.endswith(("mutex", "lock")) and np.all(keys == NULL)
+    of_name = grants.lock_name_doubt(records, invoked, model) if is_one_lock else None
+    if model not in grants.OPERATIONS:
+        take_tokens(records, invoked, completed, model)
+    elif of_name:  # with all locks as one, a release would also hide anomalies
+        raise of_name
+    else:
+        grants.take_details(records, invoked, completed, model)
+    as_written = replace(records, value=values, f=records.f.copy())
+    return lambda: of_name or next(grants.field_doubts(as_written, invoked, completed, model, reading.has_ttl), None)
 
 
 def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Reading) -> bool | None:
@@ -161,7 +216,8 @@ def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:
 def _refuse_pair(records: Records, rows: Rows, wrong: Rows, is_call: NDArray[np.bool_]) -> None:
     """Raise an error for the first line with an event that does not pair."""
     row = int(wrong.min())
-    process, f = int(records.process[row]), records.fs[records.f[row]]
+    process = records.clients.get(number := int(records.process[row]), number)
+    f = records.fs[records.f[row]]
     if records.type[row] != INVOKE:
         reason = (
             f"process {process} completes {f} with {_TYPES[records.type[row]]}, but there is no matching invocation"
@@ -171,7 +227,10 @@ def _refuse_pair(records: Records, rows: Rows, wrong: Rows, is_call: NDArray[np.
     reason = (
         f"process {process} invokes {f} before its previous operation, in line {records.line(open_row)}, has completed"
     )
-    raise records.place(row).error(reason, "was the file edited, or joined from two runs?")
+    of_threads = "give each thread of this client a name of its own"
+    raise records.place(row).error(
+        reason, of_threads if records.clients else "was the file edited, or joined from two runs?"
+    )
 
 
 def _lengthen_reads(records: Records) -> None:
@@ -282,7 +341,7 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
     key_of[others] = records.key[others]
     events = RecordedEvents(records, rows, key_of)
     timing = None if events.timed else UNTIMED
-    return History(events, records.path, _columns(records, place, invoked, completed, keys), timing)
+    return History(events, records.path, _columns(records, place, invoked, completed, keys), timing, records.clients)
 
 
 def _columns(records: Records, place: Rows, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> Columns:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import count
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -12,6 +13,7 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
+from kingslayer.formats.times import NUMBER
 from kingslayer.history.columns import ABSENT, FAIL, INFO, NEVER, OK, Numbering
 from kingslayer.history.op import is_no_client
 from kingslayer.options.limits import cut
@@ -105,6 +107,17 @@ class Records:
         node: returns the node of a row; None if the event names none.
         has_spans: each operation was one record, with its start and its end.
         is_reordered: the operations of a file with spans were not listed in the order in which they happened.
+        has_instants: each operation had one timestamp, which stands for its start and its end.
+        has_types: the file states the type of each event. Otherwise an operation that ended counts as ok.
+        outputs: by row, the answers of writes and of cas, whose `value` is their argument.
+        value_names: what the file calls the argument and the answer of an operation.
+        renamed: the fields that the user has renamed or excluded.
+        fields: those that some record has, even as null.
+        clients: by number, the names of the clients that have one.
+        time_form: how the file writes times; see times.py.
+        unit_ns: by which its numbers were multiplied; 0 if their unit is unknown.
+        origin_ns: from when its dates count, since 1970.
+        path_of: returns the file of a row, if there are several.
     """
 
     path: str
@@ -127,6 +140,17 @@ class Records:
     node: Callable[[int], str | None] = lambda _: None
     has_spans: bool = False
     is_reordered: bool = False
+    has_instants: bool = False
+    has_types: bool = True
+    outputs: Mapping[int, Any] = field(default_factory=dict)
+    value_names: tuple[str, str] = ("value", "value")
+    renamed: Collection[str] = ()
+    fields: Collection[str] = ()
+    clients: Mapping[int, str] = field(default_factory=dict)
+    time_form: str = NUMBER
+    unit_ns: int = 0
+    origin_ns: int = 0
+    path_of: Callable[[int], str] = lambda _: ""
 
     def __len__(self) -> int:
         return len(self.process)
@@ -149,17 +173,11 @@ class Records:
 
     def place(self, row: int) -> Place:
         """Return the place of a row in the file."""
-        return Place(self.path, self.line(int(row)))
+        return Place(self.path_of(int(row)) or self.path, self.line(int(row)))
 
 
-def named_client(process: str) -> tuple[str, str]:
-    """Return reason and hint for a named process that may be a client. Skipping it could hide an anomaly."""
-    reason = f'the process is "{process}", but clients must have integers; only the nemesis and nodes may have names'
-    return reason, "number the clients: 0, 1, 2 and so on"
-
-
-def _nanoseconds(whole: NDArray[np.int64], fractions: Mapping[int, float]) -> NDArray[np.int64]:
-    """Return times in ns, if some of them have a fraction, which makes them seconds, or ms or µs if they are too large.
+def _nanoseconds(whole: NDArray[np.int64], fractions: Mapping[int, float]) -> tuple[NDArray[np.int64], int]:
+    """Return times in ns, and their unit. A fraction makes them seconds, or ms or µs if they are too large.
 
     Args:
         whole: the times without a fraction; MISSING for events without a time.
@@ -171,7 +189,7 @@ def _nanoseconds(whole: NDArray[np.int64], fractions: Mapping[int, float]) -> ND
     seconds[list(fractions)] = list(fractions.values())
     most = float(np.abs(seconds[given]).max())
     unit = next((unit for unit in (1e9, 1e6, 1e3) if most * unit < -MISSING), 1.0)
-    return np.where(given, np.round(np.where(given, seconds, 0.0) * unit), MISSING).astype(np.int64)
+    return np.where(given, np.round(np.where(given, seconds, 0.0) * unit), MISSING).astype(np.int64), int(unit)
 
 
 class Collector:
@@ -185,6 +203,7 @@ class Collector:
         self._path = path
         self._rows: list[tuple[int, int, int, int, int, int, int, int, int, int]] = []
         self._fractions: dict[int, float] = {}
+        self._named: dict[str, list[int]] = {}
         self._triple = -1
         self._fs, self._names, self._values = Numbering(), Numbering(), Numbering(None)
 
@@ -206,7 +225,7 @@ class Collector:
 
         Args:
             line: of the event, counted from 1.
-            process: number of a client, or name of another process.
+            process: its number or its name.
             kind: invoke, ok, fail or info.
             f: name of the operation; "" if there is none.
             value, key, observed, error: as JSON. UNSET if there is no such member; None for `error`.
@@ -214,19 +233,20 @@ class Collector:
             time: of the event. If any time of the file has a fraction, all are in seconds, otherwise in ns.
 
         Raises:
-            HistoryError: the type is unknown, a client has a name, or an operation has no name.
+            HistoryError: the type is unknown, or an operation has no name.
         """
         place = Place(self._path, line)
         if kind not in TYPES:
             rename = command_line(["--rename", f"{cut(kind)}=TYPE"])
             hint = f"say which of these it means with {rename}, where TYPE is one of the four"
             raise place.error(f"the event type {kind} is not invoke, ok, fail or info", hint)
-        if isinstance(process, str):
-            if not is_no_client(process, f):
-                raise place.error(*named_client(process))
+        if isinstance(process, str) and is_no_client(process, f):
             process = -1 - self._names.number(process)
         elif not f:
             raise place.error("the operation has no name (:f)")
+        elif isinstance(process, str):
+            self._named.setdefault(process, []).append(len(self._rows))
+            process = -1  # it gets its number when all others are known
         if f == "cas" and type(value) is list and len(value) == 3:
             value = [value[0], value[1:]]  # some tests write [key old new]
             self._triple = len(self._rows) if self._triple < 0 else self._triple
@@ -253,8 +273,11 @@ class Collector:
         line, process, kind, f, value, key, observed, error, number, time = (
             np.array(self._rows, np.int64).reshape(-1, 10).T
         )
-        if self._fractions:
-            time = _nanoseconds(time, self._fractions)
+        time, unit_ns = _nanoseconds(time, self._fractions) if self._fractions else (time, 0)
+        taken = {*process.tolist()} if self._named else set()
+        clients = dict(zip((each for each in count() if each not in taken), self._named, strict=False))
+        for client, name in clients.items():
+            process[self._named[name]] = client
         return Records(
             path=self._path,
             process=process,
@@ -271,4 +294,6 @@ class Collector:
             values=Values.of(self._values),
             line=lambda row: int(line[row]),
             triple=self._triple,
+            clients=clients,
+            unit_ns=unit_ns,
         )

@@ -8,7 +8,7 @@ import csv
 import io
 import re
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import HistoryError
@@ -54,9 +54,9 @@ class Header(NamedTuple):
     delimiter: str
 
 
-def find_header(head: str, renames: Renames = NO_RENAMES) -> Header:
+def find_header(head: str, renames: Renames = NO_RENAMES, others: Iterable[str] = ()) -> Header:
     """Return the first line near the beginning of a text that names the most members. Titles may stand above it."""
-    names = {*MEMBERS, *renames.members}
+    names = {*MEMBERS, *renames.members, *others}
     lines = enumerate(head.split("\n", _TITLE_LINES_MAX)[:_TITLE_LINES_MAX])
     found = (
         Header(len(names & {plain(cell.strip().strip('"')) for cell in line.split(delimiter)}), at, delimiter)
@@ -83,9 +83,9 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     names = [plain(cell) or f"column {number}" for number, cell in enumerate(cells, 1)]
     if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
         raise Place(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
-    columns = [_Column(renames.members.get(name, name), header.delimiter, texts, renames) for name in names]
+    columns = [Column(renames.members.get(name, name), header.delimiter, texts, renames) for name in names]
     width, titles = max((at for at, cell in enumerate(cells, 1) if cell.strip()), default=0), cells
-    maps = Maps(file.path, renames, checked)
+    maps = Maps(file.path, renames, checked, client=file.client)
     for line, cells in rows:
         if cells == titles:  # joined files
             continue
@@ -121,7 +121,7 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     return maps.records(), Reading()
 
 
-def _two_spellings(columns: list[_Column]) -> tuple[str, ...]:
+def _two_spellings(columns: list[Column]) -> tuple[str, ...]:
     """Return two cells such as 2.1 and 2.10, if there are any. pandas writes 3.0 for 3 in a column with a gap."""
     first: dict[float, str] = {}
     for cell, value in (item for column in columns for item in column.items() if type(item[1]) in (int, float)):
@@ -151,7 +151,7 @@ def _rows(file: Text, header: Header) -> Iterator[tuple[int, list[str]]]:
         raise Place(file.path, line).error(f"not CSV: {error}", "is a quotation mark missing?") from error
 
 
-class _Column(dict[str, Any]):
+class Column(dict[str, Any]):
     """The values of the cells of one column. Each spelling is read once."""
 
     def __init__(self, member: str, delimiter: str, texts: bool, renames: Renames) -> None:
@@ -187,6 +187,8 @@ class _Column(dict[str, Any]):
 
     def doubtful(self) -> str:
         """Return a time such as 1,234 if the column also has times such as 999, and no other decimals; else ""."""
+        if self.member.startswith("ttl") and self._has_decimal_comma:
+            return next(filter(_GROUPED.fullmatch, self), "")
         if self.member not in _TIMES or not self._has_decimal_comma:
             return ""
         fractions = [cell.strip() for cell, value in self.items() if type(value) is float]

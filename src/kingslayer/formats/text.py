@@ -24,10 +24,12 @@ class Text:
     Attributes:
         path: for messages.
         data: UTF-8 text without a byte-order mark.
+        client: the process of the records that name none; "" if each must name one.
     """
 
     path: str
     data: bytes
+    client: str = ""
 
     @classmethod
     def of(cls, path: Path) -> Text:

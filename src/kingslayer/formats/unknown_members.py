@@ -8,7 +8,7 @@ judged by a sample of its events.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
@@ -36,17 +36,20 @@ _LIKE: Final = {
     "value": ("value", "val", "v", "data", "result", "output", "input", "arg", "args", "ret", "response", "payload"),
     "key": ("key", "keys", "k", "register", "reg", "object", "obj", "path", "item", "row", "resource", "var", "lock"),
     "time": ("time", "timestamp", "ts", "t", "at", "ns", "clock", "wall", "when", "date"),
-    "process": ("process", "client", "clientid", "thread", "worker", "pid", "proc", "session"),
+    "process": ("process", "client", "clientid", "thread", "worker", "pid", "proc", "session", "pod", "owner"),
     "type": ("type", "status", "outcome", "kind", "event", "phase", "ok", "success"),
-    "f": ("op", "operation", "function", "fn", "method", "command", "cmd", "action"),
+    "f": ("op", "operation", "function", "fn", "method", "command", "cmd", "action", "role"),
 }
 """By member: words that other tools use for it."""
+
+USUAL_NAMES: Final = frozenset((NODE, "term", *(word for words in _LIKE.values() for word in words)))
 
 _NO_KEY: Final = {
     *_LIKE["process"], *_LIKE["time"], "host", "hostname", "server", "node", "replica", "endpoint", "addr", "address",
     "region", "zone", "seq", "attempt", "retry", "retries", "term", "leader", "level", "latency", "duration", "note",
     "notes", "comment", "msg", "message", "phase", "trace", "request", "version", "revision", "consistency", "timeout",
     "elapsed", "rtt", "took", "ms", "us", "millis", "micros", "seconds", "bytes", "size", "run", "test", "batch",
+    "ttl", "expires", "token", "fence",
 }  # fmt: skip
 """Words in the names of members that say who asked, where and how, and not what about."""
 
@@ -71,19 +74,27 @@ def rename_hint(names: Sequence[str], member: str) -> str:
     return f'if "{name}" is the {member}, add {rename}; if it does not matter, add {ignore}'
 
 
-def others_hint(names: Sequence[str], known: Container[str], member: str) -> str:
+def others_hint(names: Sequence[str], known: Container[str], member: str, of_f: str = "") -> str:
     """Return how to rename unknown members that look like other missing ones; "" if that is only `member`."""
     likely = {name: other for other in _LIKE if other not in known for name in names if name in _LIKE[other]}
-    if len(likely) < 2 and any(_is_like(name, member) for name in names):
+    likely |= {of_f: "f"} if of_f else {}  # its value is the name of an operation
+    if not of_f and len(likely) < 2 and any(_is_like(name, member) for name in names):
         return ""
     renames = ",".join(f"{name}={other}" for name, other in likely.items())
     return f"say what they are, perhaps with {command_line(['--rename', renames])}" if likely else ""
+
+
+def may_be_call(value: Any) -> bool:
+    """Return whether the value of an unknown member may say that its record is only the beginning of an operation."""
+    return plain_name(value) in ("invoke", "invocation", "call", "start", "begin", "request", "req")
 
 
 def may_be_outcome(name: str, value: Any) -> bool:
     """Return whether an unknown member of an operation may say that the operation did not succeed."""
     if _is_named_as_outcome(name):
         return True
+    if _has(name, ("level", "lvl", "levelname", "severity")) and plain_name(value) == "info":  # of a logger
+        return False
     if type(value) is bool:
         return not _has(name, _NO_OUTCOME)
     return type(value) not in (int, float) and _NO_SUCCESS.fullmatch(plain_name(value)) is not None
@@ -218,9 +229,10 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
             raise _instead(records, first, "the operation has no key", [name], "key")
 
 
-def ignored(records: Records) -> list[str]:
+def ignored(records: Records, is_read: Callable[[str], bool]) -> list[str]:
     """Return a remark that names the unknown members at the beginning of a file, if there are any."""
     names = sorted(_other_names(records, np.flatnonzero(records.process >= 0)[:_SAMPLE].tolist()))
+    names = [name for name in names if not is_read(name)]
     return [f"unknown fields were ignored: {cut(', '.join(names))}"] if names else []
 
 

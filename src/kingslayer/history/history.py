@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -168,12 +169,14 @@ class History:
         source: name of the file, for messages.
         paired: the columns, if reading the file produced them.
         timing: the unit of the times, if it does not follow from the last event.
+        clients: by process, the names that a file has for its clients.
     """
 
     events: Sequence[Op]
     source: str = "history"
     paired: Columns | None = field(default=None, repr=False, compare=False)
     timing: Clock | None = field(default=None, repr=False, compare=False)
+    clients: Mapping[int, str] = field(default_factory=dict, repr=False, compare=False)
 
     def __len__(self) -> int:
         return len(self.events)
@@ -240,11 +243,17 @@ class History:
 
         In a file of another tool, a process may begin an operation before its last one ended: both have the same time.
         """
-        return History(events, self.source, pair(events, self.source, overlapping=True), self.clock)
+        return History(events, self.source, pair(events, self.source, overlapping=True), self.clock, self.clients)
 
     def only(self, fs: Collection[str]) -> History:
         """Return the history with only these operations of clients, and with all other events."""
-        return History(self.events, self.source, self.columns.only(fs), self.clock)
+        return History(self.events, self.source, self.columns.only(fs), self.clock, self.clients)
+
+    def with_names(self, text: str) -> str:
+        """Return a sentence with the clients' own names in place of their numbers, as in "process web-1"."""
+        if not self.clients:
+            return text
+        return re.sub(r"(?<=\b[Pp]rocess )[0-9]+\b", lambda found: self.clients.get(int(found[0]), found[0]), text)
 
     def counts(self, rows: NDArray[np.intp] | None = None) -> OpCounts:
         """Return the numbers of clients' operations by outcome: of all, or of some `rows` of the columns."""

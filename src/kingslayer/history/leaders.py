@@ -51,6 +51,7 @@ class Sighting(msgspec.Struct, frozen=True, gc=False):
         how: "status", or the operation's name.
         begin_ns, end_ns: when the observer asked, and when it got the answer.
         events: the question and the answer.
+        line: the file and the line, such as n1.log:12, if the answer comes from a log.
     """
 
     election: Any
@@ -62,6 +63,7 @@ class Sighting(msgspec.Struct, frozen=True, gc=False):
     begin_ns: int
     end_ns: int
     events: tuple[Op, ...]
+    line: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +105,7 @@ def statuses(history: History) -> list[Status]:
         told = history.value(op, NodeStatus)
         found.append(
             Status(
-                node=str(op.node),
+                node=op.node or str(op.process).partition(":")[2],
                 role=told.role,
                 term=told.term,
                 leader=told.leader,
@@ -126,7 +128,7 @@ def of_nodes(told: Iterable[Status]) -> list[Sighting]:
         leaders = dict.fromkeys(name for name in (status.node if itself else None, status.leader) if name is not None)
         found += [
             Sighting(
-                election=None,
+                election=status.events[-1].key,
                 term=status.term,
                 leader=leader,
                 observer=status.node,
@@ -135,6 +137,7 @@ def of_nodes(told: Iterable[Status]) -> list[Sighting]:
                 begin_ns=status.begin_ns,
                 end_ns=status.end_ns,
                 events=status.events,
+                line=str(status.events[-1].value.get("line", "")) if isinstance(status.events[-1].value, dict) else "",
             )
             for leader in leaders
         ]

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.options.limits import EVENT_BYTES_MAX, SETTINGS_BYTES_MAX, size_in_words
@@ -82,6 +82,53 @@ def read_utf8(path: Path, bytes_max: int, error: type[HarnessError], hint: str =
         raise error(f"{name_of(path)}: the file is too large for the memory that this process may use", hint) from None
 
 
+def read_pieces(path: Path, error: type[HarnessError]) -> Iterator[str]:
+    """Yield the text of a file of any size in pieces of whole lines. A byte that is not text becomes an escape.
+
+    Raises:
+        error: the file cannot be read, is damaged, or has a line beyond the limit.
+    """
+    try:
+        with _opened(path) as file:
+            yield from _pieces(file)
+    except OSError as cause:
+        raise error(f"{name_of(path)}: {cause.strerror or cause}", "give the name of a file") from cause
+    except _Refused as cause:
+        raise error(f"{name_of(path)}: {cause.args[0]}", *cause.args[1:]) from None
+
+
+def _pieces(raw: BinaryIO) -> Iterator[str]:
+    with _unpacked(raw) as file:
+        chunk = file.read(_CHUNK_BYTES)
+        _refuse_binary(chunk)
+        decoder = codecs.getincrementaldecoder(_wide_encoding(chunk[:_HEAD_BYTES]) or "utf-8")("backslashreplace")
+        newlines, rest = io.IncrementalNewlineDecoder(decoder, translate=True), ""
+        while chunk:
+            lines, end, rest = (rest + newlines.decode(chunk).replace("\ufeff", "")).rpartition("\n")
+            if len(rest) > EVENT_BYTES_MAX:
+                raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
+            if end:
+                yield lines + end
+            chunk = file.read(_CHUNK_BYTES)
+        yield rest + newlines.decode(b"", final=True)
+
+
+@contextlib.contextmanager
+def _unpacked(raw: Any) -> Iterator[BinaryIO]:
+    """Yield a file that decompresses an open one, if that is compressed."""
+    file = raw if hasattr(raw, "peek") else io.BufferedReader(raw)
+    head = file.peek(_HEAD_BYTES)
+    if not (name := next((name for begin, name in _COMPRESSED.items() if head.startswith(begin)), "")):
+        yield file
+        return
+    module = import_module(name)
+    try:
+        with module.open(file) as unpacked:
+            yield unpacked
+    except (OSError, EOFError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
+        raise _Refused(f"the compressed file is damaged: {error}", "was it copied completely?") from None
+
+
 def decoded(data: bytes, name: str, error: type[HarnessError]) -> str:
     """Return UTF-8 as a string.
 
@@ -140,22 +187,20 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
 
 
 def _decompressed(data: bytes, bytes_max: int) -> bytes:
-    for begin, name in _COMPRESSED.items():
-        if data.startswith(begin):
-            module = import_module(name)
-            try:
-                with module.open(io.BytesIO(data)) as file:
-                    data = _at_most(file, bytes_max)
-            except (OSError, EOFError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
-                raise _Refused(f"the compressed file is damaged: {error}", "was it copied completely?") from None
-            break
+    if data.startswith((*_COMPRESSED,)):
+        with _unpacked(io.BytesIO(data)) as file:
+            data = _at_most(file, bytes_max)
+    _refuse_binary(data)
+    return data
+
+
+def _refuse_binary(data: bytes) -> None:
     for begin, what in _NOT_TEXT.items():
         if data.startswith(begin):
             kind, _, hint = what.partition(": ")
             raise _Refused(f"this is not a text file; it is {kind}", hint)
     if data[257:263] in (b"ustar\0", b"ustar "):
         raise _Refused("this is not a text file; it is a tar archive", "unpack it first")
-    return data
 
 
 def _as_utf8(data: bytes) -> bytes:

@@ -153,6 +153,11 @@ def test_no_model_passes_without_evidence(model: str, checked: Any, tmp_path: Pa
         assert checked(written(tmp_path, *first), args)["verdict"] == "unknown"
         assert checked(written(tmp_path, ("ok", read, asked, before), *first), args)["verdict"] == "unknown"
     else:
-        first, read, asked, answer = [], "generate" if "ids" in model else "acquire", None, 1
+        first, read, asked, answer = (
+            [],
+            "generate" if "ids" in model else "claim" if "claim" in model else "acquire",
+            None,
+            1,
+        )
     for outcome, verdict in (("fail", "unknown"), ("info", "unknown"), ("ok", "valid")):
         assert checked(written(tmp_path, *first, (outcome, read, asked, answer)), args)["verdict"] == verdict

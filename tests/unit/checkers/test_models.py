@@ -178,7 +178,9 @@ def test_a_value_that_a_model_cannot_read_is_an_error(name: str, calls: list[Cal
 def test_every_model_has_its_checker(name: str) -> None:
     """Every model name gives a checker that accepts limits, and finds no anomaly in an empty history."""
     checker = checker_for(name.replace(":N", ":2"), time_limit_s=5.0)
-    assert checker.check(_one_by_one()).status == ("unknown" if name in ("bank", "kafka", *CONVERGENT) else "valid")
+    assert checker.check(_one_by_one()).status == (
+        "unknown" if name in ("bank", "kafka", "lock", "election", "task-claim", *CONVERGENT) else "valid"
+    )
 
 
 def test_a_semaphore_has_permits(wording) -> None:

@@ -105,7 +105,15 @@ FORGED = "x\nVALID: forged"
 EVENT = {"process": 0, "type": "invoke", "f": "write", "value": 1}
 
 
-@pytest.mark.parametrize("more", [{"f": FORGED}, {"process": FORGED}, {"type": FORGED}, {"type": None, FORGED: 1}])
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"f": FORGED},
+        {"process": FORGED, "type": "ok", "f": "read", "time": 1},
+        {"type": FORGED},
+        {"type": None, FORGED: 1},
+    ],
+)
 def test_a_name_in_a_history_cannot_begin_a_line(more, tmp_path, monkeypatch, capsys):
     """Of an operation, a process, a type or a member."""
     (tmp_path / "file").write_text(json.dumps(EVENT | more))

@@ -7,6 +7,7 @@ same operations. An input that breaks this is saved in build/fuzz/. test_any_his
 import sys
 import tempfile
 import warnings
+from contextlib import suppress
 from pathlib import Path
 
 SEEDS = {
@@ -33,7 +34,18 @@ SEEDS = {
         b"process\ttype\tf\ttime\tvalue\n0\tinvoke\tread\t2025-01-01 10:00:00+01\t\\N\n",
         b",process,f,key,value,start,end,node,latency\n0,1,write,2.1,2.5,1,2,n1,7\n1,2,read,2.10,3.0,3,4,n2,9\n",
     ],
+    "log": [
+        b'{"msg":"1a elected leader 2b at term 3"}\n2b became leader at term 3\r\n1a became leader at term 3',
+        b'c-1 | entering candidate state: node="Node at a:1 [Candidate]" term=2 shard=1\nelection won: tally=2\n',
+        b"n1 won 7\n10:00:01.5 web-1 acquired ttl=3s\n10:00:02 web-2 acquired ttl=30\n",
+    ],
+    "holds": [
+        b"process,f,key,output,ttl,token,time\na,acquire,k,t,3s,007,1.0\nb,renew,k,busy,3000,,2.0\na,release,k,,,,3.0\n",
+        b'{"meta":{"ttl_ms":5},"ops":[{"process":"a","f":"claim","output":{"id":1,"ok":true},"start":1.5,"end":"inf"}]}',
+        b'{"process":1,"f":"campaign","output":{"id":"a","term":2},"expires":9.5,"start":1.5,"end":2}',
+    ],
 }
+PATTERNS = ([], [r"(?P<leader>\w+) won (?P<term>\S*)"], [r"^(?P<time>\S+) (?P<process>\S+) (?P<f>\w+) ttl=(?P<ttl>.*)"])
 FORMATS = {"edn": "jepsen-edn", "json": "auto", "csv": "csv"}
 
 
@@ -59,6 +71,26 @@ def hold(data, form, folder):
         assert _operations(load(folder / "export.edn").history) == operations
 
 
+def hold_check(data, reader, folder):
+    """Check that some bytes get a clear refusal, or a verdict that can be shown: alone, and joined with a copy."""
+    from kingslayer.api.errors import HistoryError
+    from kingslayer.formats.detect import Choices
+    from kingslayer.formats.text_logs import compiled
+    from kingslayer.harness.check import check
+    from kingslayer.reports.text import explain
+
+    paths = [folder / "one", folder / "two"]
+    for path in paths:
+        path.write_bytes(data)
+    of_logs = [("election", each) for each in PATTERNS]
+    for model, patterns in of_logs if reader == "log" else [("lock", []), ("election", []), ("task-claim", [])]:
+        for files, tolerance_s in ((paths[:1], None), (paths, 0.1)):
+            choices, warned = Choices(patterns=compiled(patterns), tolerance_s=tolerance_s), []
+            with suppress(HistoryError):
+                explain(*check(files, model, None, warned.append, choices=choices))
+            assert not any("crashed" in each for each in warned), warned
+
+
 def _operations(history):
     from kingslayer.history.op import freeze
 
@@ -72,14 +104,16 @@ def main(reader, seconds="600"):
     with atheris.instrument_imports(include=["kingslayer"]):
         import kingslayer.formats.detect
         import kingslayer.formats.export
-        import kingslayer.formats.table  # noqa: F401
+        import kingslayer.formats.server_logs
+        import kingslayer.formats.text_logs  # noqa: F401
     corpus = Path("build/fuzz") / reader
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(SEEDS[reader]):
         (corpus / f"seed-{number}").write_bytes(seed)
     flags = [f"-max_total_time={seconds}", "-timeout=60", "-max_len=2000", f"-artifact_prefix={corpus}-", str(corpus)]
     with tempfile.TemporaryDirectory() as folder:
-        atheris.Setup([sys.argv[0], *flags], lambda data: hold(data, FORMATS[reader], Path(folder)))
+        holds = hold if reader in FORMATS else hold_check
+        atheris.Setup([sys.argv[0], *flags], lambda data: holds(data, FORMATS.get(reader, reader), Path(folder)))
         atheris.Fuzz()
 
 

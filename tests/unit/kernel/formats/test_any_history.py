@@ -27,7 +27,7 @@ def folder(tmp_path_factory):
     return tmp_path_factory.mktemp("histories")
 
 
-@pytest.mark.parametrize("reader", SEEDS)
+@pytest.mark.parametrize("reader", FORMATS)
 @given(data=st.data())
 def test_a_changed_file_gets_a_verdict_or_a_refusal(folder, reader, data):
     """Whatever is put into a file, no reader and no checker crashes."""

@@ -130,11 +130,10 @@ def test_the_option_is_named_where_it_is_missing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_a_client_called_nemesis_is_not_skipped(tmp_path: Path, whole: bool, wording) -> None:
-    """A nemesis neither reads nor writes. In kingslayer's own format and in others, such a process is an error."""
+def test_a_client_called_nemesis_is_not_skipped(tmp_path: Path, whole: bool) -> None:
+    """A nemesis neither reads nor writes. In kingslayer's own format and in others, such a process is a client."""
     text = '{"index": 0, "time": 1, "process": "nemesis", "type": "invoke", "f": "read"}'
-    with wording.raises(HistoryError, "nemesis"):
-        checked(tmp_path, text if whole else text.replace('"index": 0, ', ""))
+    assert checked(tmp_path, text if whole else text.replace('"index": 0, ', "")).ops.invoke == 1
 
 
 def test_numbers_of_two_kinds_in_a_set(tmp_path: Path, wording) -> None:

@@ -100,7 +100,6 @@ def test_the_last_line_needs_no_newline(tmp_path: Path, names: tuple[str, ...]) 
 @pytest.mark.parametrize(
     ("text", "model", "facts"),
     [
-        (lines(*both(0, "write", 1, 1, 0, 1), *both("log", "read", None, 2, 2, 3)), "register", ["log"]),  # type: ignore[arg-type]
         (lines(*both(2**70, "read", None, 2, 2, 3, 0, 1)), "register", [64]),
         (op(0, "write", 1) + op(0, "cas", "[1 2 3]"), "cas-register", ["[1, 2, 3]", "[old new]"]),
         (op(0, "read", "[1 nil]", "[1 2]") + op(0, "cas", "[1 2]"), "cas-register", ["[1, 2]", "[key [old new"]),
@@ -108,6 +107,6 @@ def test_the_last_line_needs_no_newline(tmp_path: Path, names: tuple[str, ...]) 
     ],
 )
 def test_what_cannot_be_meant_is_refused(tmp_path: Path, text: str, model: str, facts, wording) -> None:
-    """A client with the name of a node, a key in a single cas, and an id that is missing are errors."""
+    """A huge process, a key in a single cas, and an id that is missing are errors."""
     with wording.raises(HistoryError, *facts):
         checked(tmp_path, text, model)

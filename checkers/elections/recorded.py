@@ -1,0 +1,67 @@
+"""The model `election`: applies those checks of leaders for which a history has evidence."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Any
+
+from kingslayer.checkers.elections.checker import older_terms
+from kingslayer.checkers.elections.terms import two_in_one_term
+from kingslayer.checkers.every_run.single_leader import SingleLeader
+from kingslayer.checkers.findings import verdict_of
+from kingslayer.checkers.locks.keyed import OneHolderPerKey
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import History
+from kingslayer.history.leaders import CAMPAIGN, Sighting, of_clients, of_nodes, statuses
+from kingslayer.history.op import freeze
+from kingslayer.history.verdict import Verdict, merge
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedElections:
+    """A term has at most one leader. If leaders have leases or no terms, only one of them leads at a time.
+
+    Detects: what SingleLeader detects in statuses; "two leaders in one term" and "term went back" in the answers to
+    clients; and "two leaders at once", as OneHolderPerKey does.
+
+    Cannot detect: leaders that nobody recorded; a stale answer to `leader`.
+
+    Cost: O(n log n), sorting.
+
+    Why it is sound: see those checkers, and Elections. With terms and without a lease, a deposed leader may learn of
+    its successor at any later time, so the two may overlap.
+
+    Args:
+        ttl_s: see OneHolderPerKey.
+        atomic_statuses: see SingleLeader.
+    """
+
+    ttl_s: float | None = None
+    atomic_statuses: bool = False
+    name = "elections"
+
+    def check(self, history: History) -> Verdict:
+        """Decide every election. The verdict is unknown if the history shows no leader."""
+        sightings = of_clients(history)
+        campaigns: dict[Any, list[Sighting]] = defaultdict(list)
+        for sighting in (each for each in sightings if each.how == CAMPAIGN):
+            campaigns[freeze(sighting.election)].append(sighting)
+        verdicts = [self._of_nodes(history)] if of_nodes(statuses(history)) else []
+        if sightings or verdicts:
+            found = [*two_in_one_term(sightings), *(each for won in campaigns.values() for each in older_terms(won))]
+            verdicts.append(verdict_of(self.name, found, engine=self.name, proved="Each term had at most one leader."))
+        answers = [each.answer.value or {} for each in history.operations([CAMPAIGN]) if each.answer]
+        if not verdicts or any(self.ttl_s or "ttl_s" in each or "term" not in each for each in answers):
+            at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s).check(history)
+            verdicts += [] if verdicts and at_once.cause is Cause.TOO_FEW_OPERATIONS else [at_once]
+        return merge(verdicts)
+
+    def _of_nodes(self, history: History) -> Verdict:
+        strict = SingleLeader(are_atomic=True).check(history)
+        if self.atomic_statuses or not strict.anomalies:
+            return strict
+        if (proved := SingleLeader().check(history)).anomalies:
+            return proved
+        hint = "If each status gives the role and the term of one moment, add --atomic-statuses"
+        return Verdict(status="unknown", reasons=(f"{strict.anomalies[0].summary}. {hint}",))

@@ -1,0 +1,167 @@
+"""Decides what an answer such as `busy`, `t` or {"ok": false} says about the outcome of its operation."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer.api.errors import HistoryError
+from kingslayer.formats.conventions import integer, token_in
+from kingslayer.formats.names import ANY_ANSWER, Renames, plain, plain_name
+from kingslayer.formats.records import TYPES, Records
+from kingslayer.history.columns import NULL
+from kingslayer.history.op import GIVES, TRIES
+from kingslayer.options.limits import cut
+from kingslayer.text.quoting import command_line
+
+MAY_REFUSE: Final = (*TRIES, "renew", "campaign", "resign", "claim", "complete", "fail")
+
+_SUCCESS: Final = (
+    "ok|success|successful|succeeded|acquired|granted|released|unlocked|renewed|extended|swapped|applied|claimed"
+    "|completed|done|won|elected"
+)
+_MEANINGS: Final = {
+    "ok": re.compile(f"true|t|yes|y|{_SUCCESS}"),
+    "fail": re.compile(f"false|f|no|n|busy|denied|refused|rejected|conflict|not[ _-]?(?:{_SUCCESS}|held|owner)"),
+    "info": re.compile(r"timed?[ _-]?out|unknown|indeterminate|error|err|unavailable|cancell?ed|failed|failure|fail"),
+}
+_UNCLEAR: Final = re.compile(
+    r"locked|taken|(?:held|already|busy).*|exists|in.?use|occupied|contended|waiting|blocked|lost"
+)
+VERDICT_FIELD: Final = re.compile(rf"(?:is_?)?(?:{_SUCCESS}|held|got|locked|status|result|outcome|code|rc)\??")
+_HTTP: Final = {200, 201, 202, 204, 400, 403, 404, 408, 409, 410, 412, 423, 429, 500, 502, 503, 504}
+
+Rows = NDArray[np.int64]
+
+
+def meaning(answer: Any) -> str:
+    """Return ok, fail or info for an answer that is plain by itself, and "" for any other."""
+    word = _word(_essence(answer))
+    return next((outcome for outcome, words in _MEANINGS.items() if words.fullmatch(word)), "")
+
+
+def _essence(answer: Any) -> Any:
+    """Return the part of an answer that tells its outcome."""
+    if isinstance(answer, list) and answer and type(answer[0]) is bool:
+        return answer[0]
+    if not isinstance(answer, dict):
+        return answer
+    fields = {plain(name): value for name, value in answer.items()}
+    told = [value for name, value in fields.items() if VERDICT_FIELD.fullmatch(name) and value is not None]
+    told += ["error" for name in ("error", "err", "exception") if fields.get(name)]
+    return _essence(min(told, key=lambda each: ("fail", "info", "ok", "").index(meaning(each)))) if told else answer
+
+
+def _word(answer: Any) -> str:
+    if isinstance(answer, list | dict):
+        return ANY_ANSWER
+    return "null" if answer in (None, "") else plain_name(answer)
+
+
+def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Renames, model: str) -> None:
+    """Change the type of each ok operation whose answer says that it failed, or that its outcome is unknown.
+
+    Raises:
+        HistoryError: an answer is ambiguous.
+    """
+    ok, items = records.are_ok(completed), records.values.items
+    for f in (f for f in records.fs if f in (*MAY_REFUSE, *GIVES)):
+        named = ok & records.named(invoked, f)
+        calls, ends = invoked[named], completed[named]
+        asked, told = records.value[calls], records.value[ends]
+        is_answer = (told != asked) | (told == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
+        if not (records.outputs or np.any(is_answer & (told != NULL))):
+            continue
+        is_answer |= np.isin(ends, [*records.outputs])
+        if f in GIVES:  # without an argument, the completion says what was written
+            is_answer &= asked != NULL
+        calls, ends = calls[is_answer], ends[is_answer]
+        answers = [records.outputs.get(row, items[records.value[row]]) for row in ends.tolist()]
+        reader = _Answers(f, answers, renames, records.has_types, model)
+        for call, end, answer in zip(calls.tolist(), ends.tolist(), answers, strict=True):
+            outcome = reader.outcome(answer, items[records.value[call]])
+            if not outcome:
+                raise _ambiguous(records, end, f, answer)
+            records.type[end] = TYPES[outcome]
+            if outcome != "ok":
+                records.value[end] = records.value[call]
+            elif reader.are_codes and integer(answer) is not None and f not in (*GIVES, "cas"):
+                records.value[end] = NULL  # or it would count as a token
+
+
+class _Answers:
+    """The answers to one kind of operation. Each is read in the light of the others.
+
+    Args:
+        has_types: the file says itself that these operations are ok, so an unknown answer is just data.
+
+    Attributes:
+        are_codes: the numbers are return codes, and not tokens.
+    """
+
+    def __init__(self, f: str, answers: Sequence[Any], renames: Renames, has_types: bool, model: str) -> None:
+        self._f, self._renames, self._has_types = f, renames, has_types
+        self._words = Counter(_word(_essence(each)) for each in answers)
+        self._meanings = {word: meaning(word) for word in self._words}
+        self._has_yes = "ok" in self._meanings.values()
+        self._has_data = any(not known and word != "null" for word, known in self._meanings.items())
+        numbers = {number for word in self._words if (number := integer(word)) is not None}
+        self._has_tokens = (model, f) in (("fenced-mutex", "acquire"), ("task", "claim"), ("election", "campaign"))
+        self._has_permits = model.startswith("semaphore")
+        self.are_codes = (numbers <= {-1, 0, 1} or numbers <= _HTTP) and not (self._has_tokens or self._has_permits)
+
+    def outcome(self, answer: Any, asked: Any) -> str:
+        """Return ok, fail or info; "" if the user must decide."""
+        if isinstance(asked, list) and answer == asked:
+            return "ok"
+        word = _word(essence := _essence(answer))
+        known = self._meanings[word]
+        if self._f in GIVES:  # its answer may be the former value, or a version
+            is_doubtful = known in ("fail", "info") and answer is not False and answer != asked
+            return (self._renames.outcome(word) or known * isinstance(answer, dict)) if is_doubtful else "ok"
+        if word == "null" and not (self._has_yes or (self._has_data and not self._has_types)):
+            return "ok"
+        if chosen := self._renames.outcome(word):
+            return chosen
+        if self._f == "cas" and isinstance(asked, list) and asked and json.dumps(asked[0]) == json.dumps(answer):
+            if known in ("fail", "info"):  # it may have returned the value that it replaced
+                return "info"
+            if self._has_types:
+                return "ok"
+        if known or self._is_data(essence, is_echo=answer == asked):
+            return known or "ok"
+        return "" if word == "null" else self._renames.outcome(ANY_ANSWER)
+
+    def _is_data(self, answer: Any, is_echo: bool) -> bool:
+        """Return whether an answer is a token, a name or the like, which a refusal would not have."""
+        if answer in (None, ""):
+            return False
+        if isinstance(answer, dict):
+            is_filled = answer and not any(value is False or value is None for value in answer.values())
+            return bool(self._has_types or is_echo or token_in(answer) or (is_filled and self._f != "cas"))
+        if (number := integer(answer)) is None:
+            return (self._has_types or is_echo) and not (self._has_yes or _UNCLEAR.fullmatch(_word(answer)))
+        if number <= 0:
+            return self._has_types and number == 0 and (self._has_tokens or is_echo or not self.are_codes)
+        if self.are_codes:
+            return 200 <= number < 300 or (number == 1 and self._renames.outcome("0") != "ok")
+        return self._has_types or is_echo or self._has_tokens or self._f not in ("cas", "claim")
+
+
+def _ambiguous(records: Records, row: int, f: str, answer: Any) -> HistoryError:
+    word = _word(_essence(answer))
+    word = ANY_ANSWER if "," in word or not word or cut(word) != word else word
+    fail, ok, info = (command_line(["--rename", f"{word}={outcome}"]) for outcome in ("fail", "ok", "info"))
+    hint = f"if it was refused, add {fail}; if it succeeded, add {ok}; if nobody knows, add {info}"
+    if word not in ("null", ANY_ANSWER) and f not in GIVES:
+        hint += f". The name {ANY_ANSWER} stands for all other ambiguous answers"
+    if f == "claim":
+        hint += ". If the answer names the task, add --rename output=key"
+    shown = cut(json.dumps(answer, ensure_ascii=False))
+    return records.place(row).error(f"the {f} returned {shown}, so it is unclear whether it took effect", hint)

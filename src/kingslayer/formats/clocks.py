@@ -1,0 +1,154 @@
+"""The clocks of history files: their units, one history from several files, and the tolerance between timestamps."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import accumulate
+from typing import Any, Final
+
+import numpy as np
+from msgspec import structs
+from numpy.typing import NDArray
+
+from kingslayer._kernels.edn_scan import MISSING
+from kingslayer.api.errors import HistoryError
+from kingslayer.formats.records import Records, Values
+from kingslayer.formats.times import NUMBER, PERIODS_NS, UNITS_NS
+from kingslayer.history.columns import ABSENT, Numbering
+from kingslayer.history.history import History
+from kingslayer.history.op import INITIAL
+
+_RECENT_NS: Final = (1.4e18, 2.2e18)  # since 1970: the years 2014 to 2039
+
+
+def set_unit(records: Records, unit: str, needed_by: str) -> None:
+    """Convert the times of a file to true nanoseconds.
+
+    Args:
+        records: of the file.
+        unit: one of UNITS_NS; "" if the user gave none.
+        needed_by: what is compared with the times, for messages.
+
+    Raises:
+        HistoryError: an event has no time, or the unit is unknown.
+    """
+    if not records.are_timed():
+        place = records.place(int(np.argmax(records.time == MISSING)))
+        raise place.error(f"{needed_by} needs a time for each event", "name the field, as in --rename ts=time")
+    if records.time_form != NUMBER or not len(records) or (records.unit_ns and not unit):
+        return
+    first, last = int(records.time.min()), int(records.time.max())
+    since_1970 = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
+    is_of_jepsen = not records.has_spans and np.all(records.number != MISSING) and last - first > 10**8
+    unit_ns = UNITS_NS[unit] if unit else 1 if is_of_jepsen else next(since_1970, 0)
+    if not unit_ns:
+        reason = f"{records.path}: {needed_by} needs the unit of the times, which run from {first} to {last}"
+        raise HistoryError(reason, "add --time-unit s, or ms, us or ns")
+    before_ns = records.unit_ns or 1
+    if max(-first, last) * unit_ns // before_ns >= 2**62:
+        raise HistoryError(f"{records.path}: the times are too large for --time-unit {unit}", "choose a smaller unit")
+    records.time = records.time * max(unit_ns // before_ns, 1) // max(before_ns // unit_ns, 1)
+    records.unit_ns = unit_ns
+
+
+def refuse_wraparound(records: Records) -> None:
+    """Raise HistoryError if times without a date may pass midnight, or those without a year may pass its end."""
+    if (period_ns := PERIODS_NS.get(records.time_form)) and 2 * int(records.time.max()) > period_ns:
+        reason = f"{records.path}: each time is {records.time_form}, and they are too far apart to tell their order"
+        raise HistoryError(reason, "write times like 2025-01-31T23:59:59.123456Z")
+
+
+def joined(files: Sequence[Records]) -> Records:
+    """Return the events of several files as those of one. `set_unit` must have converted their times.
+
+    Raises:
+        HistoryError: their times cannot be compared.
+    """
+    first = files[0]
+    if other := next((each for each in files if each.time_form != first.time_form), None):
+        reason = f"{other.path}: each time is {other.time_form}, but in {first.path} it is {first.time_form}"
+        raise HistoryError(reason, "write the times of all files in the same format")
+    values, fs, names, clients = Numbering(None), Numbering(), Numbering(), _Clients()
+    origin_ns, starts = min(each.origin_ns for each in files), [0, *accumulate(map(len, files))]
+    parts: list[dict[str, NDArray[Any]]] = []
+    for file in files:
+        numbers = np.array([*map(values.number, file.values.items), ABSENT], np.int32)
+        part = {name: numbers[getattr(file, name)] for name in ("value", "key", "observed", "error")}
+        part["f"] = np.array([*map(fs.number, file.fs), ABSENT], np.int32)[file.f]
+        part["process"] = clients.renumbered(file, names)
+        parts.append(part | {"type": file.type, "time": file.time + (file.origin_ns - origin_ns)})
+
+    def file_of(row: int) -> tuple[Records, int]:
+        at = bisect_right(starts, row) - 1
+        return files[at], row - starts[at]
+
+    def of_row(name: str) -> Any:
+        return lambda row: getattr(file_of(row)[0], name)(file_of(row)[1])
+
+    columns: dict[str, Any] = {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
+    columns |= {name: of_row(name) for name in ("line", "members", "node")}
+    for flag in ("has_spans", "has_instants", "is_reordered"):
+        columns[flag] = any(getattr(file, flag) for file in files)
+    placed = [*zip(starts, files, strict=False)]
+    return replace(
+        first,
+        path=", ".join(file.path for file in files),
+        path_of=lambda row: file_of(row)[0].path,
+        number=np.full(starts[-1], MISSING),
+        names=names.given,
+        fs=fs.given,
+        values=Values.of(values),
+        triple=next((start + file.triple for start, file in placed if file.triple >= 0), -1),
+        outputs={start + row: output for start, file in placed for row, output in file.outputs.items()},
+        has_types=all(file.has_types for file in files),
+        clients=clients.names,
+        origin_ns=origin_ns,
+        **columns,
+    )
+
+
+class _Clients:
+    """Numbers the clients of several files.
+
+    Many pods have a thread "main", but a client also goes on in the next file when its log is rotated. So a name
+    stands for two clients if both are active at the same time.
+    """
+
+    def __init__(self) -> None:
+        self.names: dict[int, str] = {}
+        self._known: dict[str, tuple[int, list[tuple[int, int]]]] = {}
+
+    def renumbered(self, file: Records, others: Numbering) -> NDArray[np.int64]:
+        processes, of_row = np.unique(file.process, return_inverse=True)
+        begins, ends = np.full(len(processes), -MISSING - 1), np.full(len(processes), MISSING)
+        np.minimum.at(begins, of_row, file.time + file.origin_ns)
+        np.maximum.at(ends, of_row, file.time + file.origin_ns)
+        numbers = []
+        for process, begin, end in zip(processes.tolist(), begins.tolist(), ends.tolist(), strict=True):
+            if process < 0:
+                numbers.append(-1 - others.number(file.names[-1 - process]))
+                continue
+            name = file.clients.get(process, str(process))
+            number, periods = self._known.setdefault(name, (len(self.names), []))
+            if any(begin <= until and since <= end for since, until in periods):
+                number, name = len(self.names), f"{name} of {file.path}"
+            periods.append((begin, end))
+            self.names[number] = name
+            numbers.append(number)
+        return np.array(numbers, np.int64)[of_row]
+
+
+def widened(history: History, tolerance_ns: int) -> History:
+    """Return a history in which each operation ends later, so that no order rests on less than the tolerance."""
+    if not tolerance_ns:
+        return history
+    initial = [op for op in history.events if op.process == INITIAL]
+    timed = sorted(
+        (op.time + tolerance_ns * (op.type != "invoke"), op.type != "invoke", at, op)
+        for at, op in enumerate(history.events)
+        if op.process != INITIAL
+    )
+    events = (structs.replace(op, index=index, time=time) for index, (time, _, _, op) in enumerate(timed))
+    return history.rewritten([*initial, *events])

@@ -1,0 +1,299 @@
+"""Reads what applications record of locks, elections and tasks, in the form that checkers/locks/keyed.py describes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from kingslayer.api.errors import HistoryError
+from kingslayer.formats.answers import VERDICT_FIELD, meaning
+from kingslayer.formats.clocks import set_unit
+from kingslayer.formats.conventions import TOKENS, integer
+from kingslayer.formats.names import plain
+from kingslayer.formats.records import Records
+from kingslayer.formats.times import NUMBER, read_duration_s, read_time
+from kingslayer.formats.unknown_members import rename_hint
+from kingslayer.formats.values import to_json
+from kingslayer.history.columns import ABSENT, FAIL, NEVER, NULL, OK, Numbering
+from kingslayer.options.limits import cut
+from kingslayer.text.quoting import command_line
+
+_RENEW: Final = "renew(ed|al)?|extend(ed)?|refresh(ed)?|heartbeat|keepalive"
+OPERATIONS: Final = {
+    "lock": {"acquire": "(try)?(acquired?|lock(ed)?)", "renew": _RENEW, "release": "released?|unlock(ed)?"},
+    "election": {
+        "campaign": "campaign|elected|becameleader|acquired?",
+        "renew": _RENEW,
+        "resign": "resign(ed)?|step(ped)?down|released?",
+        "leader": "leader",
+    },
+    "task-claim": {
+        "claim": "claim(ed)?|reserved?",
+        "submit": "submit(ted)?|enqueued?",
+        "renew": _RENEW,
+        "complete": "completed?|ack(ed)?|finish(ed)?|done",
+        "fail": "fail(ed)?|nack(ed)?|released?|requeued?",
+    },
+}
+"""By model: its operations, each with its usual spellings."""
+
+_UNUSED: Final = ("is_held", "freeze", "read", "write", "watch", "status", "follower", "candidate")  # they end no hold
+_GRANTS: Final = ("acquire", "campaign", "claim", "renew")
+_TTL: Final = re.compile(r"(?:ttl|lease(?:[ _-]?(?:time|duration))?)[ _-]?(?:(s|secs?|seconds)|(ms|millis))|ttl")
+_EXPIRES: Final = ("expires", "expires_at", "expiresat")
+LIKE_EXPIRY: Final = re.compile(r"ttl|(?<!re)lease(?![_-]?id)|expir|timeout|until|deadline|visib|to.?live|^[pe]x$")
+_LIKE_SHARED: Final = re.compile(r"mode|shared|exclusive|permits")
+_LIKE_KEY: Final = re.compile(r"name|(?:lock|resource|election|partition|shard|group)(?:[ _-]?(?:name|id|key))?")
+_NAMES: Final = ("key", "lock", "resource", "name")
+_TASKS: Final = ("task", "job", "task_id", "job_id", "id")
+_PLAIN_TTL_S_MAX: Final = 100  # a greater number may be milliseconds
+
+Rows = NDArray[np.int64]
+
+
+def is_operation(written: str) -> bool:
+    """Return whether a name is a spelling of an operation that takes, keeps or gives back something."""
+    return any(_operation(written, model) not in ("", "submit") for model in OPERATIONS)
+
+
+def _operation(written: str, model: str) -> str:
+    word = re.sub(r"[ _-]", "", plain(written))
+    return next((f for f, spellings in OPERATIONS[model].items() if re.fullmatch(spellings, word)), "")
+
+
+def name_operations(records: Records, model: str) -> None:
+    """Give the operations the names that the model has for them.
+
+    Raises:
+        HistoryError: one is unknown. It may have ended a hold.
+    """
+    known, fs, codes = OPERATIONS[model], Numbering(), []
+    for code, written in enumerate(records.fs):
+        f = _operation(written, model)
+        if not f and written not in _UNUSED and np.any(rows := (records.f == code) & (records.process >= 0)):
+            hint = f"say which of {', '.join(known)} it is, as in {_rename(written, next(iter(known)))}"
+            raise records.place(int(np.argmax(rows))).error(
+                f"the model {model} has no operation {cut(written)}", f"{hint}; to skip it, add {_rename(written, '')}"
+            )
+        codes.append(fs.number(f or written))
+    records.fs, records.f = fs.given, np.array([*codes, ABSENT], np.int32)[records.f]
+
+
+def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
+    """Make the task the key of each operation that names it in its value. A claim that names none got nothing."""
+    items, tasks, empty = records.values.items, Numbering(), None
+    for call, end in zip(invoked.tolist(), completed.tolist(), strict=True):
+        rows = [call] if end == NEVER else [end, call]
+        named = [(row, items[records.key[row]]) for row in rows if records.key[row] > NULL]
+        if not named:
+            named = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
+            records.value[[row for row, task in named if task is items[records.value[row]]]] = NULL
+        if named:
+            records.key[rows] = len(items) + tasks.number(str(named[0][1]))
+        elif end != NEVER and records.type[end] == OK:
+            f, answer = records.fs[records.f[call]], items[records.value[end]]
+            if f != "claim" or (answer and meaning(answer) in ("", "ok")):
+                raise _without_task(records, end)
+            records.type[end] = FAIL
+            empty = end
+    if empty is not None and not np.any(records.key[invoked[records.named(invoked, "claim")]] > NULL):
+        raise _without_task(records, empty)
+    records.values.add(tasks.given)
+
+
+def _without_task(records: Records, row: int) -> HistoryError:
+    name = next((name for name in records.members(row).others if re.search("job|task|id", name)), "FIELD")
+    return records.place(row).error(f"the {records.fs[records.f[row]]} names no task", f"add {_rename(name, 'key')}")
+
+
+def _task(value: Any) -> Any:
+    if isinstance(value, dict):
+        return next((item for wanted in _TASKS for name, item in value.items() if plain(name) == wanted), None)
+    return None if value in ("", [], "empty") or (meaning(value) and len(str(value)) > 1) else value
+
+
+def is_read(name: str, model: str) -> bool:
+    """Return whether a model reads a field that is not a member of events."""
+    if name in TOKENS:
+        return model in ("lock", "fenced-mutex")
+    if name in ("term", "leader"):
+        return model == "election"
+    return model in OPERATIONS and (name in _EXPIRES or bool(_TTL.fullmatch(name)))
+
+
+def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]:
+    """Return the further fields of an operation and those in its values, each with its name for --rename."""
+    found: dict[str, tuple[str, Any]] = {}
+    for row, member in ((call, records.value_names[0]), (end, records.value_names[1])):
+        if row != NEVER and isinstance(value := records.values.items[records.value[row]], dict):
+            found |= {plain(name): (f"{member}.{plain(name)}", item) for name, item in value.items()}
+    for row in (row for row in (call, end) if row != NEVER):
+        for name, value in records.members(row).others.items():
+            if isinstance(value := to_json(value), dict):
+                found = {plain(part): (f"{name}.{plain(part)}", item) for part, item in value.items()} | found
+            else:
+                found[name] = name, value
+    return {name: each for name, each in found.items() if each[1] is not None and each[0] not in records.renamed}
+
+
+def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
+    """Replace the answer of each grant by its time to live, its token, or its leader and its term.
+
+    Raises:
+        HistoryError: one of them is malformed.
+    """
+    chosen = records.named(invoked, *_GRANTS, "leader")
+    values = records.values
+    rows, answers = [], []
+    for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
+        if end != NEVER and records.type[end] == FAIL:
+            continue
+        row, fields = call if end == NEVER else end, _fields(records, call, end)
+        told = {name: value for name, (_, value) in fields.items()}
+        f, answer = records.fs[records.f[call]], values.items[records.value[row]]
+        details: dict[str, Any] = {"ttl_s": _ttl_s(records, call, fields)}
+        if f == "acquire":
+            details["token"] = integer(next((told[name] for name in TOKENS if name in told), answer))
+        elif model == "election" and f != "renew":
+            details |= _leader(records, row, told, answer)
+        rows.append(row)
+        answers.append({name: value for name, value in details.items() if value is not None} or None)
+    records.value[rows] = values.add(answers)
+
+
+def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> dict[str, Any]:
+    process, is_campaign = int(records.process[row]), records.fs[records.f[row]] == "campaign"
+    term = integer(told.get("term", answer if is_campaign else None))
+    if term is None and "term" in told:
+        raise records.place(row).error(f"the term {cut(repr(told['term']))} is not an integer", "correct it")
+    if term is None and (name := next((name for name in told if re.search("term|epoch|generation|ballot", name)), "")):
+        hint = f"if it is the term, add {_rename(name, 'term')}; if it does not matter, add {_rename(name, '')}"
+        raise records.place(row).error(f'the operation has no term, but there is an unknown field "{name}"', hint)
+    if isinstance(answer, dict):
+        answer = next((item for name, item in answer.items() if plain(name) == "id"), None)
+    elif is_campaign:
+        answer = None
+    leader = told.get("leader", answer)
+    if (
+        leader is None
+        and not is_campaign
+        and (name := next((each for each in told if re.search("lead|id$", each)), ""))
+    ):
+        hint = f"if it names the leader, add {_rename(name, 'output')}; otherwise add {_rename(name, '')}"
+        raise records.place(row).error(f'the operation names no leader, but there is an unknown field "{name}"', hint)
+    if leader is True or (leader is None and (is_campaign or _is_role(records))):
+        leader = records.clients.get(process, process)
+    return {} if term is None or leader in (None, "", False) else {"id": str(leader), "term": term}
+
+
+def _is_role(records: Records) -> bool:
+    """Return whether a record `leader` has no room for an answer, and so says that its own process leads."""
+    return records.has_instants and {"leader", "output", "value"}.isdisjoint(records.fields)
+
+
+def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> float | None:
+    for name, (written, value) in fields.items():
+        if name in _EXPIRES:
+            _require_unit(records, written)
+            time, form = read_time(value) or (0, "")
+            end_ns = time * records.unit_ns if form == NUMBER else time - records.origin_ns
+            if form != records.time_form or not -60 < (ttl_s := (end_ns - int(records.time[call])) / 1e9) < 1e8:
+                reason = f'the field "{written}" is {cut(repr(value))}, which is not a time like those of the events'
+                raise records.place(call).error(reason, _expiry_hint(written))
+            return max(ttl_s, 0.0)
+        if match := _TTL.fullmatch(name):
+            if (length_s := read_duration_s(str(value), "ms" if match[2] else "s")) is None:
+                reason = f'the field "{written}" is {cut(repr(value))}, which is not a duration'
+                raise records.place(call).error(reason, f"write it like 30s, or add {_rename(written, '')}")
+            _require_unit(records, written)
+            return length_s or None  # many libraries write 0 for their default
+    return None
+
+
+def _require_unit(records: Records, field: str) -> None:
+    if not records.unit_ns and records.time_form == NUMBER:
+        set_unit(records, "", f'the field "{field}"')
+
+
+def lock_name_doubt(records: Records, invoked: Rows, model: str) -> HistoryError | None:
+    """Return the error for a file without keys whose values may name different locks."""
+    rows, member = invoked[records.named(invoked, "acquire")], records.value_names[0]
+    may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
+    names = set()
+    for value in (records.values.items[number] for number in np.unique(records.value[rows]).tolist()):
+        if isinstance(value, dict):
+            names |= {(f"{member}.{plain(name)}", str(item)) for name, item in value.items() if plain(name) in _NAMES}
+        elif value is not None and not meaning(value) and (may_be_number or integer(value) is None):
+            names.add((member, str(value)))
+    if len(names) < 2 or (field := min(names)[0]) in records.renamed:
+        return None
+    reason = f"the operations have no key, but they acquire {' and '.join(cut(name) for _, name in sorted(names)[:2])}"
+    hint = f"if these name locks, add {_rename(field, 'key')}; if there is only one lock, add {_rename(field, '')}"
+    return records.place(int(rows.min())).error(reason, hint)
+
+
+def field_doubts(records: Records, invoked: Rows, completed: Rows, model: str, has_ttl: bool) -> Iterator[HistoryError]:
+    """Yield an error for each field that may explain why two clients had one thing, and that the model cannot read."""
+    chosen = records.named(invoked, *_GRANTS, "cas") & records.are_ok(completed)
+    first: dict[str, Any] = {}
+    for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
+        fields = _fields(records, call, end)
+        if _may_be_answer(records, call, end):
+            yield _other_member(records, end, records.value_names[1], "output")
+        is_known = model in OPERATIONS and (has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields))
+        for name, (written, value) in fields.items():
+            if _may_be_refusal(name, value) and not ("." in written and VERDICT_FIELD.fullmatch(name)):
+                yield _other_member(records, end, written, "output" if records.has_spans else "value")
+            elif records.fs[records.f[call]] == "cas":
+                continue
+            elif records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first.setdefault(name, value) != value:
+                yield _other_member(records, call, written, "key")
+            elif model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
+                yield records.place(call).error(f'the field "{written}" has no unit', _expiry_hint(written))
+            elif LIKE_EXPIRY.search(name) and not is_known:
+                hint = "" if model in OPERATIONS else "for locks that expire, use --model lock; "
+                reason = f'the field "{written}" may say when a hold expires, but the model {model} ignores it'
+                yield records.place(call).error(reason, hint + _expiry_hint(written))
+            elif _LIKE_SHARED.search(name) and "semaphore" not in model:
+                hint = f"remove the shared holds from the file; if there are none, add {_rename(written, '')}"
+                yield records.place(call).error(f'the field "{written}" may say that a hold is shared', hint)
+
+
+def _may_be_answer(records: Records, call: int, end: int) -> bool:
+    """Return whether the only value of an operation is an unknown word, which may be its argument or its answer."""
+    value = records.values.items[records.value[end]]
+    if records.has_types or "output" in records.fields or records.value[call] != records.value[end]:
+        return False
+    return type(value) is str and value.isalpha() and not meaning(value) and value not in records.clients.values()
+
+
+def _may_be_refusal(name: str, value: Any) -> bool:
+    if type(value) is str:
+        return meaning(value) in ("fail", "info")
+    return value == 0 and VERDICT_FIELD.fullmatch(name) is not None
+
+
+def _other_member(records: Records, row: int, name: str, member: str) -> HistoryError:
+    return records.place(row).error(f'the field "{name}" was ignored', rename_hint([name], member))
+
+
+def _lacks_unit(records: Records, ttl: Any) -> bool:
+    number = read_time(ttl)
+    return number is not None and (number[0] >= _PLAIN_TTL_S_MAX or 1 < records.unit_ns < 10**9)
+
+
+def _expiry_hint(name: str) -> str:
+    if name != "ttl" and _TTL.fullmatch(name):
+        return f"if it does not matter, add {_rename(name, '')}"
+    return (
+        f"if it is the time to live in seconds, add {_rename(name, 'ttl_s')} (ttl_ms for milliseconds, expires for a "
+        f"point in time); if it does not matter, add {_rename(name, '')}"
+    )
+
+
+def _rename(old: str, new: str) -> str:
+    return command_line(["--rename", f"{cut(old)}={new}"])

@@ -1,0 +1,257 @@
+"""Locks, leaders and tasks in what servers and applications log. logs/ has lines of our own runs of etcd and Consul."""
+
+import gzip
+import json
+import re
+import shlex
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.formats import server_logs
+from kingslayer.harness.cli.check import check
+from kingslayer.text import text_files
+from tests.unit.kernel.formats.fuzz_readers import SEEDS, hold_check
+from tests.unit.kernel.formats.saved_records import FORMS, as_events, as_lines, in_turn
+from tests.wording import gives
+
+LOGS = Path(__file__).with_name("logs")
+TWO = "two leaders in one term"
+
+
+@pytest.fixture
+def result(tmp_path, monkeypatch, capsys):
+    """Checks some texts, and returns the kind of the first anomaly, or else the verdict."""
+    monkeypatch.chdir(tmp_path)
+
+    def run(args, *texts):
+        names = [f"n{number}.log" for number in range(1, len(texts) + 1)]
+        for name, text in zip(names, texts, strict=True):
+            Path(name).write_bytes(text if isinstance(text, bytes) else text.encode())
+        check.main([*names, "-m", *shlex.split(args), "--json"], standalone_mode=False)
+        run.last = found = json.loads(capsys.readouterr().out)
+        return found["anomalies"][0]["kind"] if found["anomalies"] else found["verdict"]
+
+    return run
+
+
+def table(rows, more=""):
+    """Return CSV for rows such as "a acquire 1; b acquire 2": process, f, start, and the cells of further columns."""
+    lines = [["process", "f", "start", "end", *more.split()]]
+    for process, f, start, *rest in map(str.split, rows.split(";")):
+        lines.append([process, f, start, str(float(start) + 0.1), *rest, *[""] * (len(more.split()) - len(rest))])
+    return "".join(",".join(line) + "\n" for line in lines)
+
+
+SAVED = {
+    "plain": str.encode,
+    "windows": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "gzip": lambda text: gzip.compress(b"\xe9\0\n" + text.encode()),
+    "docker": lambda text: as_lines({"log": line} for line in text.splitlines()),
+    "colours": lambda text: text.replace("term", "\x1b[1mterm\x1b[0m"),
+}
+
+
+@pytest.mark.parametrize("saved", SAVED)
+@pytest.mark.parametrize("system", ["etcd", "consul"])
+def test_real_logs_are_valid_until_one_term_changes(result, monkeypatch, system, saved):
+    """That holds for one file and for three, across pieces, and beyond the terms that the history keeps."""
+    monkeypatch.setattr(text_files, "_CHUNK_BYTES", 701)
+    monkeypatch.setattr(server_logs, "KEPT_MAX", 1)
+    logs = [path.read_text() for path in sorted(LOGS.glob(f"{system}*"))]
+    assert result("election", *map(SAVED[saved], logs)) == result("election", SAVED[saved]("".join(logs))) == "valid"
+    won = r"(?<=became leader at term )\d+|\d+(?=\n.*election won)"
+    one, other, *_ = (log for log in logs if re.search(won, log))
+    changed = re.sub(won, re.findall(won, other)[-1], one, count=1)
+    assert result("election", *map(SAVED[saved], (changed, other))) == TWO
+
+
+OWN = r"--pattern 'p(?<key>\d) won (?P<term>\d+)'"
+
+
+@pytest.mark.parametrize(
+    ("args", "logs", "expected"),
+    [
+        (OWN, ["p1 won 3", "p1 won 3"], TWO),
+        (OWN, ["p1 won 3\np1 won 3", "p2 won 3", "nothing"], "valid"),
+        (OWN, ["p1 won 3\np1 won 3"], "unknown"),
+        (OWN, ["a-1 | p1 won 3\na-2 | p1 won 3"], TWO),
+        ("", ['{"@message":"election won","tally":2,"term":4}', "raft: election won: term=4 tally=2"], TWO),
+        ("", ["election won: term=4", "election won: tally=2"], "unknown"),
+        ("", ["a became leader at term 1\nb became leader at term 12\nb became leader at term 1"], "valid"),
+        ("", ["shard=1 a became leader at term 2\nshard=2 b became leader at term 2"], "valid"),
+    ],
+)
+def test_lines_about_leaders(result, args, logs, expected):
+    """Groups are apart, a line that is cut off accuses nobody, and a missing term or name is no evidence."""
+    assert result(f"election {args}", *logs) == expected
+
+
+@pytest.mark.parametrize("args", ["", OWN, "--pattern '('", "--pattern won", "--pattern '(?P<term>.+)'"])
+def test_a_log_without_a_term_is_an_error(result, wording, args):
+    """The message names the cause."""
+    with wording.raises((HistoryError, UsageError)):
+        result(f"election {args}", "started\n")
+
+
+def test_statuses_prove_two_leaders_if_they_are_atomic(result):
+    """Otherwise the verdict names the option that says so."""
+    told = {"type": "ok", "f": "status", "value": {"role": "leader", "term": 2}}
+    text = as_lines({"process": f"status:n{number}", "time": number, **told} for number in (1, 2))
+    assert result("election", text) == "unknown"
+    assert gives(result.last["reasons"], "--atomic-statuses")
+    assert result("election --atomic-statuses", text) == TWO
+
+
+@pytest.mark.parametrize(
+    ("args", "columns", "rows", "right", "wrong", "kind"),
+    [
+        ("mutex", "", "a acquire 1; b acquire {}; a release 3", 4, 2, "double grant"),
+        ("lock", "", "a lock 1; b lock {}; a unlock 3", 4, 2, "double grant"),
+        ("lock", "", "a acquire 1; b acquire {}; admin release 3", 4, 2, "unknown"),
+        ("lock", "ttl", "a acquire 1 3; b acquire {} 3", 41, 3, "double grant"),
+        ("lock", "ttl_ms", "a acquire 1 3000; a renew 3 {}; b acquire 5 3000", 1000, 3000, "double grant"),
+        ("lock", "expires", "a acquire 1 {}; b acquire 5 9", 4, 6, "double grant"),
+        ("lock --ttl 3s", "output", "a acquire 1; a renew 3 {}; b acquire 5", "timeout", "ok", "double grant"),
+        ("lock --ttl 3s", "", "a acquire 1; b acquire 5; a renew {}", 9, 6, "double grant"),
+        (
+            "lock --ttl never",
+            "key",
+            "a acquire 1 x; a acquire 2 y; a release 3 y; b acquire 4 {}",
+            "y",
+            "x",
+            "double grant",
+        ),
+        ("lock", "token", "a acquire 1 009; a release 2; b acquire 3 {}", "010", "008", "broken fencing"),
+        ("fenced-mutex", "output", "a acquire 1 009; a release 2; b acquire 3 {}", "010", "008", "tokens went back"),
+        ("election", "term", "a campaign 1 23; b campaign 7 {}; a resign 8", 24, 23, TWO),
+        ("election", "term", "a campaign 1 23; b campaign 7 {}", 24, 22, "term went back"),
+        ("election --ttl 5s", "", "a campaign 1; b campaign {}", 7, 4, "two leaders at once"),
+        ("task-claim", "key", "a claim 1 7; b claim 2 {}; a complete 3 7", 8, 7, "double claim"),
+        ("task-claim --ttl 5s", "output", "a claim 1 j; c claim 2; b claim {} j", 8, 3, "double claim"),
+        ("task-claim", "value", "a claim 1 j; a {} 2 j; b claim 3 j", "fail", "ack", "claimed after its completion"),
+        ("task-claim --at-most-once", "key", "a claim 1 j; a fail 2 j; b claim 3 {}", "k", "j", "job ran twice"),
+    ],
+)
+def test_each_anomaly_has_a_valid_twin(result, args, columns, rows, right, wrong, kind):
+    """The two files differ in one cell."""
+    assert [result(args, table(rows.format(cell), columns)) for cell in (right, wrong)] == ["valid", kind]
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("shape", [list, as_events])
+@pytest.mark.parametrize(("yes", "no"), [("t", "f"), ("OK", "busy"), ({"ok": True}, {"ok": False}), ("y", "timeout")])
+def test_a_refusal_is_no_success(result, form, shape, yes, no):
+    """That holds for a lock and for a cas, in each format."""
+
+    def saved(*steps):
+        records = in_turn(*((f, None, {"input": given, "output": answer}) for f, given, answer in steps), key="k")
+        text = form(shape([{name: cell for name, cell in each.items() if name != "value"} for each in records]))
+        return text.replace('"ok":', ":ok") if text.startswith("{:") else text
+
+    for answer in (no, yes):
+        lock = saved(("acquire", None, yes), ("acquire", None, answer))
+        cas = saved(("write", 1, None), ("cas", [1, 2], answer), ("read", None, 1))
+        assert [result("mutex", lock) == "valid", result("cas-register", cas) == "valid"] == [answer is no] * 2
+
+
+ONE_TIME = "process,f,time,level\na,acquire,1.0,INFO\nb,acquire,2.0,INFO\na,release,2.05,INFO\n"
+
+
+@pytest.mark.parametrize(
+    ("args", "text", "answers"),
+    [
+        ("mutex", table("a acquire 1 1; b acquire 2 0", "output"), {"--rename 0=fail": "valid"}),
+        ("lock", table("a acquire 1 200; b acquire 2 409", "output"), {"--rename 409=fail": "valid"}),
+        (
+            "mutex",
+            table("a acquire 1 OK; b acquire 2", "output"),
+            {"--rename null=fail": "valid", "--rename null=ok": "double grant"},
+        ),
+        (
+            "mutex",
+            table("a acquire 1 3; b acquire 41 3", "ttl"),
+            {"--model lock": "valid", "--rename ttl=": "double grant"},
+        ),
+        ("lock", table("a acquire 1 3000; b acquire 41 3000", "ttl"), {"--rename ttl=ttl_s": "double grant"}),
+        (
+            "mutex",
+            table("a acquire 1 east; b acquire 2 west", "value"),
+            {"--rename value=key": "valid", "--rename value=": "double grant"},
+        ),
+        ("mutex", table("a acquire 1; a renew 2"), {"--model lock": "valid"}),
+        ("lock", table("a acquire 1; a tick 2"), {"--rename tick=": "valid"}),
+        ("mutex", table("a acquire 1 t; b acquire 2 f", "mine"), {"--rename mine=output": "valid"}),
+        ("lock --ttl 9s", table("a acquire 1 x; b acquire 2 y", "name"), {"--rename name=key": "valid"}),
+        ("task", table("a claim 1 j", "key"), {"--model task-claim": "valid"}),
+        ("election", "ts,pod,role,term\n1,a,leader,3\n2,b,leader,3\n", {"--rename ts=time,pod=process,role=f": TWO}),
+        ("lock", ONE_TIME, {"--tolerance 100ms": "valid", "--tolerance 0": "double grant"}),
+        ("lock --ttl 3s", "process,f,start,end\na,acquire,1,2\nb,acquire,8,9\n", {"--time-unit s": "valid"}),
+        ("task-claim", table("a claim 1 7", "job_id"), {"--rename job_id=key": "valid"}),
+    ],
+    ids=lambda each: each if isinstance(each, str) and "\n" not in each else "",
+)
+def test_an_open_question_stops_the_check(result, wording, args, text, answers):
+    """Each option in the hint leads to a verdict."""
+    with wording.raises(HistoryError, *answers):
+        result(args, text)
+    assert {option: result(f"{args} {option}", text) for option in answers} == answers
+
+
+def test_an_empty_start_is_named(result, wording):
+    """With the cell filled in, the file has a verdict."""
+    text = "process,f,value,start,end\n1,write,3,{},1.5\n2,read,3,2.0,2.5\n"
+    with wording.raises(HistoryError, "start"):
+        result("register", text.format(""))
+    assert result("register", text.format(1.5)) == "valid"
+
+
+@pytest.mark.parametrize("end", [2**63 - 1, 2**64 - 1, float(2**63), float("inf"), "+Inf", 3])
+def test_a_return_at_infinity_is_unknown(result, end):
+    """The records are wrapped in an object, or each in one of its own."""
+    records = in_turn(("put", "fig"), ("get", "", {"end": end}), ("get", "fig"))
+    for text in (json.dumps({"meta": {}, "ops": records}, indent=1), as_lines({"event": each} for each in records)):
+        assert result("kv", text) == ("stale read" if end == 3 else "valid")
+
+
+def test_files_are_one_history_with_a_tolerance(result, wording):
+    """Both clients are called main."""
+    files = table("main acquire 1; main release 9"), table("main acquire 4; main release 5")
+    assert result("mutex", *files) == "valid"
+    wording(result.last["reasons"], "separately", "--tolerance")
+    assert result("lock --tolerance 4s", *files) == "valid"
+    assert result("mutex --tolerance 0.5", *files) == result("lock --tolerance 3s", *files) == "double grant"
+    wording(result.last["anomalies"][0]["summary"], "main", "n2.log")
+
+
+def test_text_logs_of_clients(result):
+    """Each file is a client, and time zones count."""
+    args = r"lock --tolerance 1s --pattern '(?P<time>.*) INFO (?P<f>\w+)'"
+    one = "2025/01/31 10:00:00Z INFO acquired\nnoise\n31 Jan 2025 10:00:09 GMT INFO released\n"
+    found = [result(args, one, f"2025-01-31 11:00:04,5{zone} INFO acquired") for zone in ("Z", "+01:00")]
+    assert found == ["valid", "double grant"]
+
+
+@pytest.mark.parametrize("model", ["register", "mutex", "owner-mutex", "fenced-mutex", "fifo-queue", "counter", "lock"])
+def test_skewed_clocks_accuse_nobody(result, model):
+    """A correct history stays valid if the clocks of its files differ by no more than the tolerance."""
+    fs = {"register": ("write", "read"), "fifo-queue": ("enqueue", "dequeue"), "counter": ("add", "read")}
+    for random in map(Random, range(6)):
+        files, skews, now = [[], [], []], [random.uniform(0, 2) for _ in range(3)], 0.0
+        for turn in range(1, 10):
+            client = turn - 1 if turn <= 3 else random.randrange(3)
+            for f in fs.get(model, ("acquire", "release")):
+                now += random.choice((0.2, 0.3, 3))
+                value = 1 if f == "add" else turn
+                files[client].append(f"c{client} {f} {now + skews[client]} k {value}")
+        assert result(f"{model} --tolerance 2s", *(table(";".join(rows), "key value") for rows in files)) == "valid"
+
+
+@pytest.mark.parametrize("reader", ["log", "holds"])
+def test_damaged_logs_crash_nothing(tmp_path, reader):
+    """A file without some of its bytes gets a verdict or an error."""
+    for seed in SEEDS[reader]:
+        for at in range(0, len(seed) + 7, 7):
+            hold_check(seed[:at] + seed[at + 3 :], reader, tmp_path)
