@@ -13,6 +13,7 @@ CORES := $(shell command -v nproc >/dev/null && nproc || getconf _NPROCESSORS_ON
 LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2) --ignore tests/real --ignore tests/soak
 # Each process has one cluster at a time.
 CLUSTERS := $(PARALLEL) 2
+BESIDE := $(MAKE) --no-print-directory --jobs 3 --keep-going
 SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
 
 # Images of containers often set this. Then each of the tests' many processes compiles every module again, for a second.
@@ -20,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # With these, pip would install outside of .venv.
 unexport PIP_PREFIX PIP_PYTHON PIP_ROOT PIP_TARGET PIP_USER
 
-.PHONY: help setup demo fetch test local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
+.PHONY: help setup demo fetch test test-all rest rest-local rest-real local real quick slow soak integration long libraries wording coverage browser docs pictures lint bench nemeses seeds fuzz readers mutants attacks bugs known-bugs coordinator matrix skews lock clean
 
 help:  ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -37,7 +38,7 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit(sys.argv[1] % sys.version.split()[0])' \
 	'kingslayer needs Python 3.11 or newer, and $(PYTHON) is %s. Name another one: make $(MAKECMDGOALS) PYTHON=python3.12'
 	$(PYTHON) -m venv --without-pip .venv && $(BIN)/python -m ensurepip || $(PYTHON) -m venv .venv
-	$(PIP) install uv && $(UV_INSTALL) --constraint requirements.lock --editable '.[etcd]' || \
+	$(PIP) install uv && $(UV_INSTALL) --constraint requirements.lock --editable . || \
 	{ $(PIP) install --requirement requirements.lock && $(PIP) install --no-deps --no-build-isolation --editable .; }
 	$@ --version
 	@touch -c $@
@@ -51,24 +52,34 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	$(BIN)/python setup.py --quiet build_ext --inplace
 	@touch $@
 
-fetch: .venv/.kernels  ## fetch the servers and build the images that `make test` needs; its tests download nothing
+fetch: .venv/.kernels  ## fetch the servers and build the images that `make test-all` needs; its tests download nothing
 	$(BIN)/python -m tests.fetch
 
-# The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
-test: .venv/.stamp  ## the gate: lint, types, the manual, and every test that needs no luck (15 to 25 minutes on two cores)
-	$(BIN)/python -m tests.same_host $(MAKE) --no-print-directory --jobs 4 --keep-going $(SYNC) real local lint docs
+test: .venv/.kernels  ## lint, types, the quick tests, and real etcd under faults (five minutes on two cores)
+	$(BESIDE) quick lint
 
-local: fetch  ## a part of the gate: the tests that start no cluster
+test-all: test  ## the whole gate: `make test`, the manual, and every other test that needs no luck
+	$(MAKE) --no-print-directory rest
+
+quick: .venv/.kernels  ## `make test` without lint and types
+	$(BIN)/python -m tests.fetch etcd
+	$(PYTEST) $(PARALLEL) $(CORES) -m 'not slow'
+
+# The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
+rest: .venv/.kernels  ## what `make test-all` adds to `make test`
+	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local docs
+
+rest-local: fetch
+	$(PYTEST) $(LOCAL) -m slow
+
+rest-real: fetch
+	$(PYTEST) $(CLUSTERS) tests/real -m slow
+
+local: fetch  ## all tests of the gate that start no cluster
 	$(PYTEST) $(LOCAL)
 
-real: fetch  ## a part of the gate: faults on real nodes, two clusters at a time
+real: fetch  ## all tests of the gate on real nodes, two clusters at a time
 	$(PYTEST) $(CLUSTERS) tests/real
-
-quick: fetch  ## the tests of `make local` without the mark `slow`
-	$(PYTEST) $(LOCAL) -m 'not slow'
-
-slow: fetch
-	$(PYTEST) $(LOCAL) -m slow
 
 soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
 	$(PYTEST) $(CLUSTERS) --soak --rounds $(or $(ROUNDS),1) --timeout 900 --snapshot-warn-unused $(TESTS)
@@ -76,6 +87,7 @@ soak: .venv/.kernels  ## real races, other people's servers and older versions, 
 # Earlier names.
 integration: real
 long: soak
+slow: rest-local
 
 libraries: .venv/.kernels  ## released libraries under faults, each in an environment of its own (EXAMPLE=…: one folder of examples/libraries)
 	$(BIN)/python examples/libraries/run.py $(EXAMPLE)

@@ -1,29 +1,23 @@
-"""Shared by all tests: their tiers, Hypothesis profiles, a check of the compiled kernels, and a check of the host.
+"""Shared by all tests: Hypothesis profiles, a check of the compiled kernels, and a check of the host.
 
 Plain `pytest` runs the gate, and `pytest --soak` the rest. `--hypothesis-profile=fuzz` searches for hours.
 """
 
 from __future__ import annotations
 
-import functools
 import gc
 import os
 import signal
 import threading
 from collections.abc import Generator, Iterator
-from fnmatch import fnmatch
-from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, is_hypothesis_test, settings
+from hypothesis import HealthCheck, settings
 
 from kingslayer.platforms.signals import STOPPING
-from tests import failed_runs, seeds
+from tests import failed_runs
 from tests.same_host import SESSION, SameHost
 from tests.versions import KEPT
-
-MARKED_FILES = {"slow": ("contract/*", "pages/*", "simulated/*", "unit/harness/test_*_runs.py"), "soak": ("soak/*",)}
-"""Every test in these files has the mark."""
 
 SLOW = [HealthCheck.too_slow]  # drawing examples may be slow on a busy machine
 settings.register_profile("gate", max_examples=25, deadline=None, derandomize=True, suppress_health_check=SLOW)
@@ -50,6 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Add the fixture `wording`, keep the runs of failed tests, and check that the session leaves the host clean."""
     config.pluginmanager.import_plugin("tests.wording")
+    config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.costs")
     config.pluginmanager.register(failed_runs)
     config.pluginmanager.import_plugin("tests.chance")
@@ -84,34 +79,6 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.freeze()
         gc.set_threshold(20_000)
         gc.enable()
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of slow files, those in tests/soak, and the further seeds of a test."""
-    for mark in marks_of(item.path):
-        item.add_marker(mark)
-    for values in ([*mark.args[1]] for mark in item.iter_markers("parametrize") if mark.args[0] == "seed"):
-        if item.callspec.params["seed"] in values[min(seeds.GATE_SEEDS, (len(values) + 1) // 2) :]:
-            item.add_marker("soak")
-
-
-@functools.cache
-def marks_of(path: Path) -> list[str]:
-    """Return the marks that a file's place gives to its tests."""
-    name = os.path.relpath(path, Path(__file__).parent)
-    return [mark for mark, patterns in MARKED_FILES.items() if any(fnmatch(name, each) for each in patterns)]
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out the tests of the other tier. Those of Hypothesis belong to both, with more examples in the soak."""
-    chosen, others = [], []
-    for item in items:
-        soaks = item.get_closest_marker("soak") is not None
-        draws = is_hypothesis_test(getattr(item, "obj", None)) or hasattr(getattr(item, "module", None), "seed_count")
-        wanted = soaks or draws if config.getoption("soak") else not soaks
-        (chosen if wanted else others).append(item)
-    config.hook.pytest_deselected(items=others)
-    items[:] = chosen
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:

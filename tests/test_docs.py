@@ -266,6 +266,7 @@ def annotated(code: str) -> str:
     return ast.unparse(tree)
 
 
+@pytest.mark.slow
 def test_python_is_typed(tmp_path: Path) -> None:
     """A user's typed file, and the Python blocks of each page as one module, agree with the public types."""
     files = []

@@ -15,8 +15,6 @@ import pytest
 from tests.chance import Unlucky
 from tests.real.inner_pytest import passed, run_pytest
 
-pytestmark = pytest.mark.slow
-
 WITH_A_RUN = """
 import pytest
 @pytest.mark.parametrize("passes", [True, False])

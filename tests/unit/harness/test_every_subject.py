@@ -35,8 +35,6 @@ from kingslayer.reports.faults import fault_text
 from tests.source import ROOT
 from tests.unit.harness.file_libraries import RecordLock
 
-pytestmark = pytest.mark.slow
-
 NODE = ROOT / "examples/maelstrom_node.py"
 
 
@@ -235,6 +233,7 @@ def test_lock(is_racy):
 """
 
 
+@pytest.mark.slow
 def test_a_night_holds_tests_of_libraries_and_programs(monkeypatch):
     """Their runs get the night's seed and come into its store. A test that fails after a valid check is an error."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT))

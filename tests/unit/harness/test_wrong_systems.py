@@ -21,8 +21,6 @@ from tests.unit.harness.silent import Silent
 from tests.virtual_time import run
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 HERE = "tests.unit.harness.wrong_systems"
 
 HABITS = [

@@ -1,0 +1,75 @@
+"""Which tests belong to which command. CONTRIBUTING.md describes the tiers.
+
+`make test` runs the tests without a mark, `make test-all` also those with `slow`, and `make soak` those with `soak`.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+from fnmatch import fnmatch
+from pathlib import Path
+
+import pytest
+from hypothesis import is_hypothesis_test
+
+from tests.seeds import GATE_SEEDS
+
+SLOW_FILES = {
+    "": "benchmarks layers own_setup platform_names tidy wheel",
+    "contract/": "*",
+    "pages/": "*",
+    "platforms/": "without_linux",
+    "real/": "*",
+    "released/": "old_names plans",
+    "simulated/": "*",
+    "unit/checkers/": "counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues",
+    "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
+    "unit/clusters/coordinator/": "coordinator_start coordinator_versions",
+    "unit/harness/": """
+        *_runs campaign hosts hunt interrupt leader_only lock_workload mangled_histories mute_nodes night pool runner
+        shared_locks_and_periods silent_nodes times_to_live worker_programs workers_evidence wrong_systems
+    """,
+    "unit/kernel/formats/": "check_files formats_agree",
+    "unit/plugin/": "plugin_sessions",
+    "unit/team/": "bugs mcp task_order tasks",
+}
+"""The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""
+QUICK_ON_REAL_NODES = "real/test_etcd_under_faults.py"
+
+
+@functools.cache
+def mark_of(path: Path) -> str | None:
+    """Return the mark that all tests of a file have."""
+    name = Path(os.path.relpath(path, Path(__file__).parent)).as_posix()
+    if name.startswith("soak/"):
+        return "soak"
+    slow = (f"{folder}test_{each}.py" for folder, names in SLOW_FILES.items() for each in names.split())
+    return "slow" if name != QUICK_ON_REAL_NODES and any(fnmatch(name, each) for each in slow) else None
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare the quick tests the import of the other files."""
+    is_quick = config.getoption("markexpr") == "not slow" and not config.getoption("soak")
+    return True if is_quick and mark_of(collection_path) else None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give a test the mark of its file, and leave its further seeds to the soak."""
+    if mark := mark_of(item.path):
+        item.add_marker(mark)
+    for values in ([*each.args[1]] for each in item.iter_markers("parametrize") if each.args[0] == "seed"):
+        if item.callspec.params["seed"] in values[min(GATE_SEEDS, (len(values) + 1) // 2) :]:
+            item.add_marker("soak")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leave out the tests of the other tier. Those of Hypothesis belong to both, with more examples in the soak."""
+    chosen, others = [], []
+    for item in items:
+        soaks = item.get_closest_marker("soak") is not None
+        draws = is_hypothesis_test(getattr(item, "obj", None)) or hasattr(getattr(item, "module", None), "seed_count")
+        wanted = soaks or draws if config.getoption("soak") else not soaks
+        (chosen if wanted else others).append(item)
+    config.hook.pytest_deselected(items=others)
+    items[:] = chosen
