@@ -17,6 +17,7 @@ from kingslayer.compat import forwarding
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
+    from kingslayer.options.config import RunRecord
 
 
 def _create(home: str, *args: Any, **limits: Any) -> Checker:
@@ -101,10 +102,11 @@ def checker_for(name: str, **limits: Any) -> Checker:
     return Linearizable(MODELS[name], **limits)
 
 
-def of_every_run() -> tuple[Checker, ...]:
-    """Return the checkers that judge the nodes themselves. They judge every run, whatever its workload is."""
-    homes = ("divergence:Divergence", "log_patterns:LogPatterns", "server_ends:ServerEnds", "recovery:Recovery")
-    return (SingleLeader(), *(_create(f"every_run.{home}") for home in homes))
+def of_every_run(record: RunRecord | None = None) -> tuple[Checker, ...]:
+    """Return the checkers that judge the nodes themselves. A run's record tells them which evidence must be there."""
+    from kingslayer.checkers.every_run.nodes import checkers_of  # the check of a file need not load them
+
+    return checkers_of(record)
 
 
 __all__ = [

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import ContractError
+from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 
@@ -75,4 +76,6 @@ class FacetRule:
                 raise ContractError(
                     message, f"{self._rule}; if your client already does that, the bug is in the system itself"
                 )
-        return Verdict(status="valid")
+        count = sum(map(len, by_method.values()))
+        check = checks.passed(self.name, answers=count) if count else checks.not_applicable(self.name, "no such answer")
+        return Verdict(status="valid", checks=(check,))

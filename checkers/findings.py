@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec import UNSET
 
+from kingslayer.history.causes import gravest
+from kingslayer.history.checks import Check
 from kingslayer.history.op import Op, freeze
 from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Verdict
 
@@ -69,9 +71,15 @@ def first_of_each(findings: Iterable[Finding], *names: str) -> list[Finding]:
 
 
 def verdict_of(
-    checker: str, findings: Iterable[Finding], *, engine: str = "", proved: str = "", reasons: Iterable[str] = ()
+    checker: str,
+    findings: Iterable[Finding],
+    *,
+    engine: str = "",
+    proved: str = "",
+    reasons: Iterable[str] = (),
+    checks: Sequence[Check] = (),
 ) -> Verdict:
-    """Return a checker's verdict: invalid if there is any finding, else valid.
+    """Return a checker's verdict: invalid if there is any finding, unknown if a check is missing, else valid.
 
     The anomalies are in the order in which they were seen. If there are more than MAX_REPORTED, the first of each kind
     is always among those reported, and a reason says how many are not.
@@ -82,6 +90,7 @@ def verdict_of(
         engine: the algorithm that decided.
         proved: what holds for every operation if there is no finding, as a sentence.
         reasons: what else a reader should know.
+        checks: what was checked, excused or left out. They count if there is no finding.
     """
     found = sorted(findings, key=attrgetter("seen_ns"))
     firsts: list[Finding] = []
@@ -91,12 +100,15 @@ def verdict_of(
     reported = sorted([*firsts, *others[: max(0, MAX_REPORTED - len(firsts))]], key=attrgetter("seen_ns"))
     left_out = len(found) - len(reported)
     more = [f"{left_out} more {'anomaly was' if left_out == 1 else 'anomalies were'} found"] if left_out else []
+    missing = [] if found else [check for check in checks if check.is_missing]
     return Verdict(
-        status="invalid" if found else "valid",
+        status="invalid" if found else "unknown" if missing else "valid",
         anomalies=tuple(_anomaly(checker, finding) for finding in reported),
         engine=engine,
-        proved=(proved,) if proved and not found else (),
-        reasons=(*reasons, *more),
+        proved=(proved,) if proved and not (found or missing) else (),
+        reasons=(*(check.why for check in missing[:1]), *reasons, *more),
+        cause=gravest(check.cause for check in missing),
+        checks=() if found else tuple(checks),
     )
 
 

@@ -29,6 +29,7 @@ from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.harness.signals.deadline import limited
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.causes import Cause, gravest
+from kingslayer.history.checks import not_checked
 from kingslayer.history.columns import NULL
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import ANSWERS, FINAL_READ, GIVES, INITIAL, STATUS
@@ -147,7 +148,7 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
     elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt()):
         notes.append(f"{doubt.message}: {doubt.hint}")
     if summary.verdict == "valid" and source.gaps:
-        summary = msgspec.structs.replace(summary, verdict="unknown", proved=(), cause=Cause.UNDECIDED)
+        summary = _unproved(summary, "; ".join(source.gaps), summary.reasons)
     if choices.model != "election" and any(op.f == STATUS for op in source.history.non_client_events):
         notes.append("the statuses of nodes were not checked; --model election checks their terms and leaders")
     if choices.model == "mutex" and choices.tolerance_s and not anomalies:
@@ -159,6 +160,14 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
 
     reasons = (*map(named, summary.reasons), *notes)
     return msgspec.structs.replace(summary, anomalies=(*map(with_names, anomalies),), reasons=reasons)
+
+
+def _unproved(summary: Summary, why: str, reasons: tuple[str, ...]) -> Summary:
+    """Return the verdict of a file that is no evidence, whatever the checkers made of it."""
+    checks = (not_checked("history", why),)
+    return msgspec.structs.replace(
+        summary, verdict="unknown", anomalies=(), proved=(), reasons=reasons, checks=checks, cause=Cause.UNDECIDED
+    )
 
 
 def _has_no_values(history: History) -> bool:
@@ -177,12 +186,10 @@ def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) 
         return summary
     if summary.verdict in ("valid", "invalid") and _has_no_values(source.history):
         reason = "no operation has a value, so the history proves nothing. Is a column missing or empty?"
-        return msgspec.structs.replace(
-            summary, verdict="unknown", anomalies=(), proved=(), reasons=(reason, *source.remarks)
-        )
+        return _unproved(summary, reason, (reason, *source.remarks))
     has_evidence = source.comparing or (source.nil_reads and model in _REGISTERS)
     if summary.verdict == "valid" and not has_evidence and (reason := unread(source.history)):
-        return msgspec.structs.replace(summary, verdict="unknown", proved=(), reasons=(reason, *summary.reasons))
+        return _unproved(summary, reason, (reason, *summary.reasons))
     if summary.verdict != "invalid":
         return summary
     from kingslayer.formats.hints import initial_hint, type_hint  # a valid history need not wait for this import
@@ -254,6 +261,11 @@ def together(found: Mapping[str, Summary]) -> Summary:
             msgspec.structs.replace(anomaly, file=file)
             for file, summary in found.items()
             for anomaly in summary.anomalies
+        ),
+        checks=tuple(
+            msgspec.structs.replace(check, name=f"{file}: {check.name}")
+            for file, summary in found.items()
+            for check in summary.checks
         ),
         ops=OpCounts(*map(sum, zip(*(msgspec.structs.astuple(each.ops) for each in summaries), strict=True))),
         faults=tuple(fault for summary in summaries for fault in summary.faults),

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import Definite, InternalError
+from kingslayer.api.errors import ClusterError, Definite, InternalError
 from kingslayer.api.nodes import BasicNode, Role
 from kingslayer.api.protocols import Fault, NodeGroup
 from kingslayer.history.effects import Effect
@@ -48,6 +48,7 @@ class Nemesis:
     Attributes:
         longest_s: the time from injection to heal of the longest fault so far.
         has_begun: whether a fault may have had an effect yet.
+        log_sizes: each size of a log, named "node/log", that a fault has noted at its start or its heal.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class Nemesis:
     ) -> None:
         self.longest_s, self.has_begun = 0.0, False
         self._nodes, self._roles = nodes, roles
+        self.log_sizes: list[tuple[str, int]] = []
         self._over: set[int] = set()
         self._watcher = watcher
         self._active: dict[int, _Active] = {}
@@ -120,9 +122,8 @@ class Nemesis:
 
     def followed(self, schedule: Schedule) -> Schedule:
         """Return a schedule with the parameters that its faults have decided, so that a replay does the same."""
-        return Schedule(
-            tuple(replace(step, params=step.params | self._decided.get(step.fault, {})) for step in schedule.steps)
-        )
+        steps = (replace(step, params=step.params | self._decided.get(step.fault, {})) for step in schedule.steps)
+        return replace(schedule, steps=tuple(steps))
 
     def is_settled(self) -> bool:
         """Say whether the cluster has recovered from the faults so far. Without statuses, it always seems so."""
@@ -185,6 +186,7 @@ class Nemesis:
                 del self._active[number]
             raise
         self._decided[number] = {name: resolved[name] for name in each.decides if name in resolved}
+        self.log_sizes += resolved.get("logs", {}).items()
         evidence = await fault.verify()
         active.verified, active.effects = True, resolved.get("effects", each.effects)
         notes = [part["note"] for part in (aimed, resolved) if "note" in part]
@@ -208,8 +210,14 @@ class Nemesis:
         if number not in self._active:
             return {"evidence": {}}
         active = self._active[number]
-        evidence = await active.fault.heal()
+        try:
+            evidence = await active.fault.heal()
+        except ClusterError as error:  # on a busy machine, a step of the heal may have timed out
+            if Effect.REPLACES_NODE in active.effects:  # a change of members has had its retries
+                raise
+            evidence = await active.fault.heal() | {"first_attempt": error.message}
         del self._active[number]
+        self.log_sizes += evidence.get("logs", {}).items()
         self.longest_s = max(self.longest_s, asyncio.get_running_loop().time() - active.since_s)
         restarts = [Effect.RESTARTS] if evidence.get("restarted") else []  # a server may have died under any fault
         return {"evidence": evidence, "effects": [*map(str, dict.fromkeys((*active.effects, *restarts)))]}

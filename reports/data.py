@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kingslayer.history.checks import Check, CheckResult
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import CLIENT, INITIAL, JOBS
@@ -45,6 +46,8 @@ class Headline:
         sentence: what was checked, and what the verdict means.
         remarks: reasons, errors and notes.
         tiles: the main numbers, each as (name, number, note).
+        checks: from which the verdict follows, the worst first.
+        checked: the same in one line.
     """
 
     status: str
@@ -52,6 +55,8 @@ class Headline:
     sentence: str
     remarks: tuple[str, ...]
     tiles: tuple[tuple[str, str, str], ...]
+    checks: tuple[Check, ...] = ()
+    checked: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,6 +233,8 @@ def _headline(summary: Summary, history: History, duration_s: float) -> Headline
         sentence=text.sentence(summary, history),
         remarks=text.remarks(summary),
         tiles=tiles,
+        checks=tuple(sorted(summary.checks, key=lambda check: [*CheckResult].index(check.result))),
+        checked=text.checked(summary),
     )
 
 

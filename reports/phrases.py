@@ -115,6 +115,8 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             return f"wrote {show(new)} where there was no value"
         case "cas", [old, new], _:
             return f"found {show(old)} and replaced it with {show(new)}"
+        case "canary", _, {"what": what, "state": state}:
+            return f"stored the {what}" if state == "stored" else f"said that the {what} was {state}"
         case "read" | "write", _, _:
             return ""
         case _, _, {"held": False}:

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from kingslayer.history.checks import CheckResult
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.history.verdict import Anomaly, Coverage, Summary
@@ -55,6 +56,8 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
     lines += _anomalies(summary, history, columns, most)
     if found := faults(summary, history):
         lines += ["", *textwrap.wrap(found, columns), *coverage_table(summary, columns)]
+    if summary.store and summary.checks:
+        lines += ["", *textwrap.wrap(checked(summary), columns)]
     if summary.statistics:
         lines += ["", *(f"{name:<15}{number:>11}  ({note})" for name, number, note in figures(summary.statistics))]
     lines += ["", "Notes:", *notes] if decided and notes else []
@@ -93,7 +96,7 @@ def sentence(summary: Summary, history: History) -> str:
     meaning = {
         "valid": " ".join(summary.proved) or f"All of them agree with what the {subject} promises.",
         "invalid": f"The {subject} broke a promise. The operations below each anomaly prove it.",
-        "unknown": "No anomaly was found, but a part of the history could not be decided:",
+        "unknown": "No anomaly was found, but not everything could be checked:",
         "error": f"No anomaly was found, but that is not evidence of a correct {subject}:",
     }
     is_of_logs = not keys and not history.clock.unit  # the logs of servers have no operations
@@ -103,7 +106,19 @@ def sentence(summary: Summary, history: History) -> str:
 def remarks(summary: Summary) -> tuple[str, ...]:
     """Return the reasons for the verdict and what else a reader should know, as sentences."""
     errors = [each.message for each in summary.problems] or [summary.error or ""]
-    return tuple(words.sentence(remark) for remark in (*errors, *summary.reasons) if remark)
+    gaps = [check.why for check in summary.checks if not check.required and check.why not in summary.reasons]
+    return tuple(words.sentence(remark) for remark in (*errors, *summary.reasons, *gaps[:KINDS_MAX]) if remark)
+
+
+def checked(summary: Summary) -> str:
+    """Return how many checks passed, and the names of all others."""
+    names: dict[str, dict[str, None]] = {}
+    for check in sorted(summary.checks, key=lambda check: [*CheckResult].index(check.result)):
+        names.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
+    passed = words.amount(len(names.pop(CheckResult.PASSED, ())), "check")
+    return " ".join(
+        [f"{passed} passed.", *(f"{title.capitalize()}: {', '.join(same)}." for title, same in names.items())]
+    )
 
 
 def faults(summary: Summary, history: History) -> str:

@@ -20,7 +20,7 @@ from kingslayer.api.protocols import Client
 from kingslayer.generator import Generator, calls, limit, mix
 from kingslayer.history.op import Call
 from kingslayer.workloads.register import READ, VALUES, RegisterWorkload
-from kingslayer.workloads.workload import FacetClient, require
+from kingslayer.workloads.workload import FacetClient, Traits, require
 
 OPS_PER_KEY: Final = 80
 """Fewer than for plain registers, because every read returns the whole list."""
@@ -67,6 +67,7 @@ class AppendWorkload(RegisterWorkload):
 
     name = model = keys = "append"
     summary = "clients append unique elements to lists and read them; each list must be linearizable"
+    traits = Traits(stores=("append",))
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
     append = "append"
 

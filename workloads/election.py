@@ -19,6 +19,7 @@ from kingslayer.generator import Generator, Script, calls, limit, on_keys, repea
 from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
+from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import Hold, HoldingClient, HoldingWorkload, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
@@ -117,6 +118,7 @@ class ElectionWorkload(HoldingWorkload):
         super().__init__(options)
         self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
+        self.traits = self._traits(("campaign",), canaries.LEADERSHIP, self._keys)
 
     def client(self, facet: Election) -> Client:
         """Return a client of one election facet."""

@@ -23,7 +23,8 @@ from kingslayer.api.facets import Facet
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.generator import Generator, Script, script
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import KEYS, FacetClient, seconds_option
+from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.workload import KEYS, FacetClient, Traits, seconds_option
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -169,6 +170,14 @@ class HoldingWorkload(ABC):
     def __init__(self, options: Mapping[str, Any]) -> None:
         self.ttl_s = seconds_option(options, "ttl_s", self.usual_ttl_s)
         self.guarded = Guarded()
+
+    def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
+        """Return its traits. With one key there is no canary: the service may have only one lock, under any name."""
+        kind = canary._replace(ttl_s=self.ttl_s) if len(keys) > 1 else None
+        why_not = (
+            "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
+        )
+        return Traits((*grants, self.renewal), ("acquire", "campaign", "freeze", "write"), kind, why_not)
 
     def generator(self) -> Generator:
         """Return what each process does, without end."""

@@ -24,7 +24,8 @@ from kingslayer.checkers.leases.leased_keys import LeasedKeys
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
-from kingslayer.workloads.workload import STUCK_S, FacetClient, require
+from kingslayer.workloads import canaries
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, require
 
 TTL_S: Final = 2.0
 LATE_S: Final = 4.0
@@ -114,6 +115,7 @@ class LeaseWorkload:
 
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
+    traits = Traits(stores=("attach", "keep_alive"), canary=canaries.LEASED_KEY._replace(ttl_s=TTL_S))
     facets: Sequence[str] = ("leases",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
 

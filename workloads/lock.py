@@ -16,6 +16,7 @@ from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import Call, freeze
+from kingslayer.workloads import canaries
 from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWorkload, now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
@@ -131,6 +132,7 @@ class LockWorkload(HoldingWorkload):
         self._keys = key_names(options, "l")
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
+        self.traits = self._traits(("try_acquire", "acquire"), canaries.LOCK, self._keys)
 
     def client(self, facet: Lock) -> Client:
         """Return a client of one lock facet."""

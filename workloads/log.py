@@ -15,7 +15,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.generator import Generator, Script, calls, mix, on_keys, script
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, key_names
+from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, Traits, key_names
 
 BEHIND: Final = 30
 """While faults happen, a poll begins up to this many offsets before the end of the polls so far."""
@@ -48,6 +48,7 @@ class LogWorkload:
 
     name = "log"
     summary = "clients send messages to logs and poll them; each confirmed message must stay at its offset"
+    traits = Traits(stores=("send",), untimed=("poll",))
     facets: Sequence[str] = ("log",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({"keys": KEYS})
 

@@ -27,8 +27,9 @@ from kingslayer.generator import Generator, Script, calls, every, mix, on_keys, 
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
 from kingslayer.history.verdict import Verdict
+from kingslayer.workloads import canaries
 from kingslayer.workloads.register import RegisterClient, RegisterWorkload
-from kingslayer.workloads.workload import STUCK_S, require
+from kingslayer.workloads.workload import STUCK_S, Traits, require
 
 CHANGE_S: Final = 0.4
 """Mean time between two changes."""
@@ -167,6 +168,7 @@ class MembershipWorkload:
 
     name = "membership"
     summary = "members join and leave while clients write registers; every member list must be accurate"
+    traits = Traits(stores=("write", "cas"), untimed=("join", "leave"), canary=canaries.VALUE)
     facets: Sequence[str] = ("membership", "register")
     options: Mapping[str, Sequence[str]] = MappingProxyType({"voting": VOTING})
 

@@ -20,9 +20,9 @@ from kingslayer.api.facets import Queue
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.objects.total_queue import TotalQueue
 from kingslayer.checkers.words import DRAIN
-from kingslayer.generator import Generator, Script, calls, mix, phases, script
-from kingslayer.history.op import Call
-from kingslayer.workloads.workload import FacetClient
+from kingslayer.generator import Context, Generator, Script, Source, Wait, calls, mix, on_keys, phases, script
+from kingslayer.history.op import Call, EventType
+from kingslayer.workloads.workload import FacetClient, Traits
 
 DEQUEUE: Final = Call("dequeue")
 ASK_S: Final = 0.6
@@ -34,17 +34,18 @@ FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16
 """While no probe comes out, each round puts in twice as many. A queue may lose many values before it works again."""
 DRAIN_S: Final = 30.0
-DRAINS_MAX: Final = 50
-"""A drain is started up to this many times, if followers refuse it."""
+DRAINS_MAX: Final = 100
+"""A drain is started up to this many times, PROBE_S apart, if its client cannot connect or followers refuse it."""
+BACKLOG: Final = 3
+"""Clients leave this many values in the queue, so that a fault always has some to lose."""
 
 
 @dataclass(slots=True)
 class Values:
-    """The values that the queue has confirmed, those that it has delivered, and whether a drain must still begin."""
+    """The values that the queue has confirmed, and those that it has delivered."""
 
     confirmed: set[int] = field(default_factory=set)
     delivered: set[int] = field(default_factory=set)
-    is_drain_due: bool = True
 
     @property
     def are_missing(self) -> bool:
@@ -94,7 +95,6 @@ class QueueClient(FacetClient):
             if self._values.are_missing:
                 await asyncio.wait_for(self._facet.enqueue(FIRST_PROBE), ASK_S)
         except NotLeader:
-            self._values.is_drain_due = True
             raise
         except (OpError, TimeoutError):
             return
@@ -122,6 +122,28 @@ class QueueClient(FacetClient):
         return found
 
 
+class _Drain(Generator, Source):
+    """One drain, which is tried again as long as it certainly did not begin."""
+
+    def __init__(self) -> None:
+        self._left, self._due_ns = DRAINS_MAX, 0
+
+    def start(self, random: Random) -> Source:
+        return _Drain()
+
+    def next(self, context: Context) -> Call | Wait | None:
+        if not self._left:
+            return None
+        if context.time_ns < self._due_ns:
+            return Wait(self._due_ns)
+        self._due_ns = context.time_ns + int(PROBE_S * 1e9)
+        context.on_end.append(self._ended)
+        return Call(DRAIN, lasts_s=DRAIN_S)
+
+    def _ended(self, outcome: EventType) -> None:
+        self._left = self._left - 1 if outcome == "fail" else 0
+
+
 class QueueWorkload:
     """Half of the operations enqueue. In the end all clients dequeue, and one drains the queue.
 
@@ -131,12 +153,12 @@ class QueueWorkload:
 
     name = "queue"
     summary = "clients enqueue unique values, dequeue and acknowledge them; each must come out at least once"
+    traits = Traits(stores=("enqueue",), untimed=("dequeue",))
     facets: Sequence[str] = ("queue",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({"backlog": ("some", "none")})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._values = Values()
-        self._drains_left = DRAINS_MAX
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
@@ -146,21 +168,23 @@ class QueueWorkload:
     def generator(self) -> Generator:
         """Return enqueues and dequeues. If they are equally many, values wait in the queue when a fault comes."""
         values = itertools.count(1)
-        return mix(calls(lambda _: Call("enqueue", None, next(values))), *[calls(lambda _: DEQUEUE)] * self._dequeues)
+
+        def enqueue(_: Random) -> Call:
+            return Call("enqueue", None, next(values))
+
+        def dequeue(random: Random) -> Call:
+            is_short = len(self._values.confirmed) - len(self._values.delivered) <= BACKLOG
+            return enqueue(random) if is_short and self._dequeues == 1 else DEQUEUE
+
+        return mix(calls(enqueue), *[calls(dequeue)] * self._dequeues)
 
     def final(self) -> Generator:
         """Return dequeues while they succeed, and then one drain."""
-        return phases(script(self._take_all), script(self._drain))
+        return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: _Drain()))
 
     def _take_all(self, _: Random) -> Script:
         while (yield DEQUEUE) == "ok":
             pass
-
-    def _drain(self, _: Random) -> Script:
-        """Let one process drain the queue; the others do nothing."""
-        while self._values.is_drain_due and self._drains_left:
-            self._values.is_drain_due, self._drains_left = False, self._drains_left - 1
-            yield Call(DRAIN, lasts_s=DRAIN_S)
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checker of queues that deliver at least once."""

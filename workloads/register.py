@@ -21,7 +21,8 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient, require
+from kingslayer.workloads import canaries
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, require
 
 CLIENTS_PER_KEY: Final = 5
 OPS_PER_KEY: Final = 200
@@ -96,6 +97,7 @@ class RegisterWorkload:
 
     name = "register"
     summary = "read, write and compare-and-set on many keys; each key must be linearizable"
+    traits = Traits(stores=("write", "cas"), canary=canaries.VALUE)
     facets: Sequence[str] = ("register",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no")})
     model = "cas-register"

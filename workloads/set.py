@@ -4,6 +4,7 @@ matter."""
 from __future__ import annotations
 
 from kingslayer.workloads.append import AppendWorkload
+from kingslayer.workloads.workload import Traits
 
 
 class SetWorkload(AppendWorkload):
@@ -11,4 +12,5 @@ class SetWorkload(AppendWorkload):
 
     name = model = keys = "set"
     summary = "clients add unique elements to sets and read them; no element may be lost or come from nowhere"
+    traits = Traits(stores=("add",))
     append = "add"

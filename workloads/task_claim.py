@@ -28,7 +28,7 @@ from kingslayer.checkers.tasks.operations import Request
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient, seconds_option
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, seconds_option
 
 SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
@@ -271,6 +271,7 @@ class TaskClaimWorkload:
 
     name = "task-claim"
     summary = "workers claim tasks with timeouts and retries; one worker holds each at a time, and completes it once"
+    traits = Traits(stores=("submit", "claim", "complete"))
     facets: Sequence[str] = ("tasks",)
     options: Mapping[str, Sequence[str]] = {"timeout": ()}
 

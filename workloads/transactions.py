@@ -19,7 +19,8 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.transactions.levels import LEVELS, STRONGEST
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, key_names, require
+from kingslayer.workloads import canaries
+from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, Traits, key_names, require
 
 WRITES_PER_KEY: Final = 60
 PARTS_MAX: Final = 4
@@ -60,6 +61,7 @@ class TxnAppendWorkload:
 
     name = "txn-append"
     summary = "transactions append to several lists and read them; they must be strictly serializable"
+    traits = Traits(canary=canaries.of_transactions("append"))
     facets: Sequence[str] = ("transactions",)
     options: Mapping[str, Sequence[str]] = {"consistency": tuple(LEVELS), "keys": KEYS}
     model, write = "list-append", "append"
@@ -105,6 +107,7 @@ class TxnRegisterWorkload(TxnAppendWorkload):
 
     name = "txn-register"
     summary = "transactions write several registers and read them; they must be strictly serializable"
+    traits = Traits(canary=canaries.of_transactions("w"))
     model, write = "rw-register", "w"
 
 
@@ -130,6 +133,7 @@ class BankWorkload:
 
     name = "bank"
     summary = "transactions move money between accounts; every read must see the same total"
+    traits = Traits(stores=("transfer",), canary=canaries.of_transactions("append"))
     facets: Sequence[str] = ("transactions",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
 

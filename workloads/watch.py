@@ -29,7 +29,7 @@ from kingslayer.checkers.watches.checker import WatchChecker
 from kingslayer.generator import Generator, calls, mix, on_keys, until_ok
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits
 
 PREFIXES: Final = ("a/", "b/", "c/")
 KEYS_PER_PREFIX: Final = 4
@@ -266,6 +266,7 @@ class WatchWorkload:
 
     name = "watch"
     summary = "clients watch keys while others write them; a watch must deliver every change once and in order"
+    traits = Traits(stores=("put",))
     facets: Sequence[str] = ("watch",)
     options: Mapping[str, Sequence[str]] = MappingProxyType(
         {"compactions": COMPACTIONS, "progress": PROGRESS, "watches": WATCHES}

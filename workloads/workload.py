@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Generator
+from kingslayer.workloads.canaries import Canary
 
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for this long is stuck."""
@@ -49,6 +50,32 @@ class Workload(Protocol):
 
 WorkloadFactory = Callable[[Mapping[str, Any]], Workload]
 """Makes a workload from the options of a run. It raises UsageError if an option has a wrong value."""
+
+
+class Traits(NamedTuple):
+    """What a run needs to know to pace a workload. A workload may state them in its attribute `traits`.
+
+    Attributes:
+        stores: the operations whose success leaves state that a fault can destroy. Without any, all count.
+        untimed: the operations that wait on purpose, or never reach a server.
+        canary: for workloads whose clients overwrite their state, or let it expire.
+        why_no_canary: the reason, if such a workload has none.
+    """
+
+    stores: Sequence[str] = ()
+    untimed: Sequence[str] = ()
+    canary: Canary | None = None
+    why_no_canary: str = ""
+
+
+def traits_of(workload: Workload) -> Traits:
+    """Return the traits of a workload."""
+    return getattr(workload, "traits", Traits())
+
+
+def must_recover(workload: Workload) -> list[str]:
+    """Return the names of the operations that must succeed again after the last heal."""
+    return [f for checker in workload.checkers() if isinstance(checker, Liveness) for f in checker.fs]
 
 
 def stuck_after_s(workload: Workload) -> float:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection
+from itertools import takewhile
 from typing import Any, Final
 
-import msgspec
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.words import seconds, show
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History, Operation
-from kingslayer.history.op import FINAL, RUN, Op, freeze
+from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Verdict
@@ -31,17 +36,18 @@ class Liveness:
     Detects: "stuck": a key on which every try of an operation failed in the run's last phase, for the whole bound, and
     after that on every node.
 
-    Cannot detect: operations that nobody tried; a node that refuses what another node does. The checker decides nothing
-    if the run or its last phase was cut off, if a fault was not measured to be gone, or if a node did not serve.
+    Cannot detect: operations that nobody tried; a node that refuses what another node does. Failures prove nothing if a
+    fault was not measured to be gone, or if a node did not serve. The exception is a change of members that did not
+    finish: it takes one node away, and the others must still serve.
 
-    Cost: one pass over the operations.
+    Cost: one pass over the operations, and one more for each key without a success.
 
-    Why it is sound: no fault is active any more, each node had just served, the operation has succeeded in this run,
-    and the workload's bound is much longer than any election, lease or reconnection. Every node was asked after the
-    bound, so the leader was, too. Where clients never left their node, as before version 0.2.0, that node must have
-    done the operation. Tries that timed out sooner than PATIENCE_NS do not count, and neither do tries that began
-    before a machine's last stall was over. The verdict is unknown if the failures prove nothing: because of short
-    timeouts, of a node that was not asked, of a time to live that was never granted, or of a mistake in the client.
+    Why it is sound: no fault is active any more, each node had just served, the operation succeeded before the first
+    fault, and the workload's bound is much longer than any election, lease or reconnection. After the bound, every node
+    was asked, so the leader was, too; and it was asked with a generous timeout, while the other clients waited. Where
+    clients never left their node, as before version 0.2.0, that node must have done the operation. Tries that timed out
+    sooner than PATIENCE_NS do not count, and neither do tries that began before a machine's last stall was over. If the
+    failures prove nothing, or the last phase was cut off, the verdict is unknown.
 
     Args:
         fs: the operations' names.
@@ -54,69 +60,96 @@ class Liveness:
     name = "liveness"
 
     def __init__(self, fs: Collection[str], bound_s: float, *, exclusive: Collection[str] = ()) -> None:
-        self._fs = fs
+        self.fs = fs
         self._exclusive = exclusive
         self.bound_s = bound_s
         self._bound_ns = int(bound_s * _S)
 
     def check(self, history: History) -> Verdict:
-        """Look at the run's last phase, if the run had a complete one."""
-        begin = _last_phase(history)
-        if begin is None or not all(fault.verified for fault in history.faults):
-            return Verdict(status="valid")
-        calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
-        tries: dict[Any, list[Operation]] = defaultdict(list)
-        hasty: dict[Any, list[Operation]] = defaultdict(list)
-        succeeded = set()
-        mistaken: dict[Any, Op] = {}
-        held, is_mistake = set(), mistakes(history)
-        for operation in history.operations({*self._fs, *self._exclusive}):
-            if operation.invocation.index < begin.index:
-                continue
-            place = (operation.invocation.f, freeze(operation.invocation.key))
-            if operation.outcome == "info" and place[0] in self._exclusive:
-                held.add(place[1])
-            if operation.completion is None or place[0] not in self._fs:
-                continue
-            if operation.outcome == "ok":
-                succeeded.add(place)
-            elif operation.begin_ns < calm_ns:
-                continue
-            elif is_mistake(operation.completion.error or ""):
-                mistaken.setdefault(place, operation.completion)
-            elif operation.outcome == "fail" or _lasted_ns(operation, operation) >= PATIENCE_NS:
-                tries[place].append(operation)
-            else:
-                hasty[place].append(operation)
-        stuck, notes = [], []
-        unknown = [_mistake(op) for place, op in mistaken.items() if place not in succeeded]
-        for place, tried in tries.items():
-            if place in succeeded or place in mistaken or _lasted_ns(tried[0], tried[-1]) < self._bound_ns:
-                continue
-            if _was_settled_elsewhere(history, tried):
-                continue
-            if held & {place[1], None} and any(each.outcome == "fail" for each in tried):
-                notes.append(_undecided(tried, "an operation of unknown outcome may have taken it"))
-            elif _asks_too_much(history, tried):
-                unknown.append(_undecided(tried, "the service never granted this time to live (change ttl_s)"))
-            elif not (able := {each.invocation.node for each in history.operations((place[0],)) if each.answer}):
-                unknown.append(_undecided(tried, "it never succeeded before either"))
-            elif self._is_refused_by_cluster(begin, tried, able):
-                stuck.append(_stuck(begin, tried))
-            else:
-                unknown.append(_undecided(tried, "not every node was asked, and perhaps only the leader serves"))
-        unknown += [
-            _undecided(tried, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)")
-            for place, tried in hasty.items()
-            if place not in succeeded and _lasted_ns(tried[0], tried[-1]) >= self._bound_ns
+        """Look at the run's last phase."""
+        marks = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
+        if [op.type for op in marks] != ["invoke", "ok"] or not isinstance(marks[0].value, dict):
+            if not any(op.process == RUN for op in history.non_client_events):
+                return verdict_of(self.name, (), checks=[checks.gap(self.name, "the history has no last phase")])
+            return verdict_of(
+                self.name, (), checks=[checks.not_checked(self.name, "the final operations were not done")]
+            )
+        begin, end = marks
+        tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
+        answered: dict[Any, int] = {}
+        held = set()
+        rows = range(len(history.columns))
+        first = bisect_left(rows, begin.index, key=lambda row: history.invocation(row).index)
+        for operation in map(history.operation, rows[first:]):
+            f, key = operation.invocation.f, freeze(operation.invocation.key)
+            if operation.outcome == "info" and f in self._exclusive:
+                held.add(key)
+            if operation.answer:
+                answered[key] = operation.invoke
+            if operation.completion is not None and f in self.fs:
+                tries[f, key].append(operation)
+        results = [
+            self._judge(history, begin, tried, may_be_held=bool(held & {key, None}))
+            for (_, key), tried in tries.items()
+            if not any(each.answer for each in tried)
+            and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
         ]
-        verdict = verdict_of(self.name, stuck, reasons=[*unknown, *notes][:1])
-        return msgspec.structs.replace(verdict, status="unknown") if unknown and not stuck else verdict
+        stuck = [result for result in results if isinstance(result, Finding)]
+        doubts = sorted(
+            (result for result in results if isinstance(result, checks.Check)), key=lambda c: not c.is_missing
+        )
+        if end.value and not doubts:
+            doubts = [checks.not_checked(self.name, "the time for the final operations ran out before all were done")]
+        notes = [doubt.why for doubt in doubts[:1] if stuck or not doubt.is_missing]
+        served = (
+            [checks.passed(self.name, keys_served_after_the_faults=len(answered))] if answered or not doubts else []
+        )
+        return verdict_of(self.name, stuck, reasons=notes, checks=[*doubts[:1], *served])
+
+    def _is_unsettled(self, history: History, tried: list[Operation]) -> bool:
+        """Return whether failed tries count despite a later answer on their key, such as that a task is done."""
+        return _lasted_ns(tried[0], tried[-1]) >= self._bound_ns and not _was_settled_elsewhere(history, tried)
+
+    def _judge(
+        self, history: History, begin: Op, tried: list[Operation], *, may_be_held: bool
+    ) -> Finding | checks.Check:
+        """Decide on the tries of one operation on one key, none of which has succeeded."""
+
+        def undecided(why: str, cause: Cause = Cause.UNDECIDED) -> checks.Check:
+            return checks.not_checked(self.name, _undecided(tried, why), cause)
+
+        if why := _why_unhealthy(history, begin):
+            damages = [fault.fault for fault in history.faults if fault.has(Effect.DAMAGES_DATA)]
+            return checks.excused(self.name, _undecided(tried, why), damages) if damages else undecided(why)
+        is_mistake = mistakes(history)
+        for end in (each.completion for each in tried):
+            if end is not None and is_mistake(end.error or ""):
+                return checks.not_checked(self.name, _mistake(end))
+        if may_be_held and any(each.outcome == "fail" for each in tried):
+            return checks.gap(self.name, _undecided(tried, "an operation of unknown outcome may have taken it"))
+        calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
+        calm = [each for each in tried if each.begin_ns >= calm_ns]
+        patient = [each for each in calm if each.outcome == "fail" or _lasted_ns(each, each) >= PATIENCE_NS]
+        for counted, why, cause in (
+            (tried, f"they took less than {self.bound_s:g} s", Cause.UNDECIDED),
+            (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
+            (patient, f"clients waited for less than {PATIENCE_NS / _S:g} s (raise --op-timeout)", Cause.UNDECIDED),
+        ):
+            if not counted or _lasted_ns(counted[0], counted[-1]) < self._bound_ns:
+                return undecided(why, cause)
+        if _asks_too_much(history, patient):
+            return undecided("the service never granted this time to live (change ttl_s)")
+        if why := _why_no_baseline(history, begin, tried[0].invocation.f):
+            return undecided(why)
+        able = {each.invocation.node for each in history.operations((tried[0].invocation.f,)) if each.answer}
+        if not self._is_refused_by_cluster(begin, patient, able):
+            return undecided("not every node was asked, and perhaps only the leader serves")
+        return _stuck(begin, patient)
 
     def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
         """Return whether the nodes that failed these tries speak for the cluster. `able` have done the operation."""
         first = tried[0]
-        if len(asked := {each.invocation.node for each in tried}) == 1:
+        if len(asked := {each.invocation.node for each in tried}) == 1 and not _is_generous(begin):
             return asked <= able
         late = {each.invocation.node for each in tried if each.begin_ns - first.begin_ns >= self._bound_ns}
         return len(late) >= int(begin.value.get("nodes", 1))
@@ -153,9 +186,12 @@ def _stuck(begin: Op, tried: list[Operation]) -> Finding:
     assert end is not None
     times = seconds(begin.time, first.begin_ns, end.time)
     where = ", on any node" if len({each.invocation.node for each in tried}) > 1 else ""
+    healthy = "all faults were healed and every node served"
+    if begin.value.get("late"):
+        healthy = "only a change of members was unfinished, and all other nodes served"
     summary = (
         f"none of {len(tried)} tries of {end.f} on {show(end.key)} succeeded between {times[1]} and {times[2]}{where}, "
-        f"although all faults were healed and every node served at {times[0]}; the last error: {end.error or 'none'}"
+        f"although {healthy} at {times[0]}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
 
@@ -176,9 +212,31 @@ def _mistake(op: Op) -> str:
     )
 
 
-def _last_phase(history: History) -> Op | None:
-    """Return the event that began the last phase, if the phase was complete and every node served."""
-    marks = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
-    if [op.type for op in marks] != ["invoke", "ok"] or not isinstance(marks[0].value, dict):
-        return None
-    return marks[0] if marks[0].value.get("late") == [] else None
+def _is_generous(begin: Op) -> bool:
+    """Return whether the last phase had its own timeout and took the load off, as it does from 0.4.0 on."""
+    return "timeout_s" in begin.value
+
+
+def _why_unhealthy(history: History, begin: Op) -> str:
+    """Return why the cluster did not have to serve in the last phase; empty if it had to."""
+    left = [fault for fault in history.faults if not fault.verified]
+    if len(left) > 1 or not all(fault.is_stuck_change for fault in left):
+        return "not every fault was seen to be gone"
+    late = begin.value.get("late")
+    is_majority_up = (
+        isinstance(late, list) and len(late) <= len(left) and all(map(left[0].may_hit, late) if left else ())
+    )
+    return "" if is_majority_up else "not every node served"
+
+
+def _why_no_baseline(history: History, begin: Op, f: str) -> str:
+    """Return why an operation is not known to work on the healthy cluster; empty if it is."""
+    first_ns = min((fault.inject_ns for fault in history.faults), default=math.inf)
+    early = list(takewhile(lambda each: each.begin_ns < first_ns, history.operations((f,))))
+    if not any(each.answer for each in early):
+        return (
+            "it never succeeded before either" if first_ns == math.inf else "it did not work before the faults either"
+        )
+    timeouts = sum(each.completion is not None and each.completion.error == TIMED_OUT for each in early)
+    is_overloaded = history.faults and 2 * timeouts > len(early) and not _is_generous(begin)
+    return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, READY, Op
@@ -64,10 +66,17 @@ class Recovery:
     counts as serving if one client got an answer. Nodes that left the cluster are no longer asked to serve. If the
     node's disk cannot be written, the node cannot be reached, or the system's `ready` has a mistake, the verdict is
     unknown. A ready node must answer only if all nodes did before the faults, so that no election explains its
-    silence; if it has not joined again, perhaps as a learner; and if another node answers now.
+    silence; if it has not joined again, perhaps as a learner; and if another node answers now. A change of members
+    that did not finish excuses one silent node, but not a cluster that hangs.
+
+    Args:
+        nodes: those that must have been asked after the last heal.
     """
 
     name = "recovery"
+
+    def __init__(self, nodes: Collection[str] = ()) -> None:
+        self._nodes = nodes
 
     def check(self, history: History) -> Verdict:
         """Judge every node that did not serve after the last heal.
@@ -76,17 +85,32 @@ class Recovery:
             HistoryError: an event is not about a silent node.
         """
         served, silent = _looks(history)
-        reasons, findings, undecided = [], [], False
+        findings, results = [], []
         for node, op in silent.items():
             silence = history.value(op, Silence)
-            excuse = _excuse(history, served.get(node), op, silence)
-            if excuse is None:
+            if (excuse := _excuse(history, served.get(node), op, silence, len(silent))) is None:
                 findings.append(_never(served[node], op, silence))
             else:
-                reasons.append(f"{node} did not serve after the last fault was healed, {excuse}")
-                undecided |= bool(silence.excuse) or _is_hidden(history, silence)
-        verdict = verdict_of(self.name, findings, reasons=reasons)
-        return msgspec.structs.replace(verdict, status="unknown") if undecided and not findings else verdict
+                why = f"{node} did not serve after the last fault was healed, {excuse}"
+                results.append(self._unaccused(history, silence, why))
+        healed_ns = max((fault.end_ns or fault.inject_ns for fault in history.faults), default=0)
+        asked = {
+            op.node for op in history.non_client_events if (op.f, op.type) == (READY, "ok") and op.time >= healed_ns
+        }
+        if unasked := [node for node in self._nodes if node not in asked and node not in silent]:
+            why = f"the run did not see whether {', '.join(unasked)} recovered"
+            results.append(checks.not_checked(self.name, why))
+        if back := asked - silent.keys():
+            results.append(checks.passed(self.name, nodes=len(back)))
+        reasons = [check.why for check in results if check.why and (findings or not check.is_missing)]
+        results = results or [checks.not_applicable(self.name, "no node was asked whether it serves")]
+        return verdict_of(self.name, findings, reasons=reasons, checks=results)
+
+    def _unaccused(self, history: History, silence: Silence, why: str) -> checks.Check:
+        if silence.excuse or _is_hidden(history, silence):
+            return checks.not_checked(self.name, why, Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED)
+        effect = Effect.REPLACES_NODE if silence.answered or not silence.member else Effect.DAMAGES_DATA
+        return checks.excused(self.name, why, (fault.fault for fault in history.faults if fault.has(effect)))
 
 
 def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
@@ -104,7 +128,7 @@ def _looks(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
     return served, silent
 
 
-def _excuse(history: History, served: Op | None, op: Op, silence: Silence) -> str | None:
+def _excuse(history: History, served: Op | None, op: Op, silence: Silence, silent: int) -> str | None:
     """Return why a silent node is not an anomaly, as the end of a sentence; None if it is one."""
     node, faults = op.node or "", history.faults
     if silence.excuse:
@@ -120,7 +144,11 @@ def _excuse(history: History, served: Op | None, op: Op, silence: Silence) -> st
     if silence.answered and any(fault.has(Effect.REPLACES_NODE) and fault.may_hit(node) for fault in faults):
         return f"but it is ready, and may have another role since it has joined as a new member: {silence.why}"
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
-    if any(condition.error is not None for condition in conditions) or not all(fault.gone for fault in faults):
+    left = [fault for fault in faults if not fault.gone]
+    if len(left) == 1 and left[0].is_stuck_change and silent > 1 and silence.state == "running":
+        faults = tuple(fault for fault in faults if fault.gone)
+        left = [fault for fault in left if fault.active_ns is not None and fault.may_hit(node)]
+    if left or any(condition.error is not None for condition in conditions):
         return "but not every fault was seen to be gone"
     longest_ns = max(((fault.end_ns or 0) - fault.inject_ns for fault in faults), default=0)
     if silence.waited_s < BOUND_S + longest_ns / _S:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import signal
 from collections import defaultdict
 from collections.abc import Iterator
@@ -13,6 +14,8 @@ import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.words import how_ended, seconds
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import END, ENDED, FINAL, LOG, RUN, Op
@@ -73,8 +76,9 @@ class ServerEnds:
     Why it is sound: a server has to survive what happens to its peers, its links and its clock, and a pause. It may
     stop if its disk, its memory or its data has failed since it started, or if it got a signal. It may exit while it
     leaves or joins the cluster, or while its disk is slow. Its system can say that it stops by design. An end whose
-    last lines blame the machine is only a remark, and so is an exit that a signal from outside may have caused. Death
-    by such a signal makes the run an error. A loop does not count after damage to files, or while a machine stalls.
+    last lines blame the machine leaves the verdict unknown. An exit that a signal from outside may have caused is a
+    remark, and death by such a signal makes the run an error. A loop does not count after damage to files, or while a
+    machine stalls.
     """
 
     name = "server ends"
@@ -88,7 +92,8 @@ class ServerEnds:
         disturbed = [*(fault.inject_ns for fault in history.faults), *(stall.begin_ns for stall in stalls(history))]
         first_ns = min(disturbed, default=math.inf)
         crashes: dict[str | None, list[tuple[Op, str, str]]] = defaultdict(list)
-        reasons = []
+        notes: dict[tuple[str | None, int, str], list[str]] = defaultdict(list)
+        results: dict[tuple[object, ...], checks.Check] = {}
         for op in history.non_client_events:
             if (op.f, op.type) != (ENDED, "ok") or (end := history.value(op, End)).is_from_outside:
                 continue
@@ -97,16 +102,39 @@ class ServerEnds:
             sentence += f": {words}" if (words := end.exception or end.alarm or " / ".join(end.log[-2:])) else ""
             if _is_crash(history, op, end, is_early=end.time_ns < first_ns):
                 crashes[op.node].append((op, sentence, end.exception or end.alarm))
-            elif not _has_fault(history, op, end.time_ns):
-                reasons.append(sentence)
-        return verdict_of(self.name, [*map(_crashed, crashes.values()), *_loops(history)], reasons=reasons)
+                continue
+            if check := self._unaccused(history, op, end, sentence):
+                results.setdefault((op.node, check.result, check.required, check.faults), check)
+            if not (_has_fault(history, op, end.time_ns) or (check and check.is_missing)):
+                notes[op.node, end.code, re.sub(r"\w*\d\w*", "#", words)].append(sentence)
+        servers = len({op.node for op in history.non_client_events if op.node})
+        watched = (
+            checks.passed(self.name, servers=servers) if servers else checks.not_applicable(self.name, "no servers")
+        )
+        findings = [*map(_crashed, crashes.values()), *_loops(history)]
+        reasons = [first + f" ({len(more) + 1} such ends)" * bool(more) for first, *more in notes.values()]
+        return verdict_of(self.name, findings, reasons=reasons, checks=[*results.values()] or [watched])
+
+    def _unaccused(self, history: History, op: Op, end: End, sentence: str) -> checks.Check | None:
+        """Return the check for an end that is not a crash; None if the system's design or another checker covers it."""
+        hits = (fault for fault in history.faults if fault.may_hit(op.node or ""))
+        if faults := [fault.fault for fault in hits if _explains(fault, end, end.born_ns or 0)]:
+            return checks.excused(self.name, sentence, faults)
+        return of_shortage(self.name, end.shortage, sentence) if end.shortage and not end.is_excused else None
+
+
+def of_shortage(name: str, shortage: str, sentence: str) -> checks.Check:
+    """Return the check for an error of the machine. A busy port only delays a start, so the run is still evidence."""
+    if "addr" in shortage.lower():
+        return checks.gap(name, sentence)
+    return checks.not_checked(name, f"the machine failed a server ({shortage}): {sentence}", Cause.ENVIRONMENT_FAILED)
 
 
 def _is_crash(history: History, op: Op, end: End, *, is_early: bool) -> bool:
     """Return whether an end is an anomaly. `is_early`: no fault and no stall came before it."""
     if end.is_excused:
         return False
-    if end.code and is_early:
+    if end.code and is_early and not end.shortage:
         return True
     if end.born_ns is None or end.shortage or end.code - BY_SIGNAL in FROM_OUTSIDE:
         return False

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from kingslayer.checkers.elections.terms import two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import Status, of_nodes, statuses
@@ -37,8 +38,8 @@ class SingleLeader:
 
     name = "single leader"
 
-    def __init__(self, *, are_atomic: bool = False) -> None:
-        self._are_atomic = are_atomic
+    def __init__(self, *, are_atomic: bool = False, is_expected: bool = False) -> None:
+        self._are_atomic, self._is_expected = are_atomic, is_expected
 
     def check(self, history: History) -> Verdict:
         """Compare all statuses.
@@ -51,7 +52,11 @@ class SingleLeader:
         unused = not evidence and any(status.term is not None for status in told)
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
         found = [*two_in_one_term(of_nodes(evidence)), *_went_back(evidence, history.faults)]
-        return verdict_of(self.name, found, reasons=(reason,) if unused else ())
+        if evidence or (self._is_expected and not told):
+            check = checks.passed(self.name, statuses=len(evidence))
+        else:
+            check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
+        return verdict_of(self.name, found, reasons=(reason,) if unused else (), checks=[check])
 
 
 def _went_back(told: Sequence[Status], faults: Sequence[FaultWindow]) -> Iterator[Finding]:

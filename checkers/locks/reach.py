@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.checkers.locks.holders import Hold, holds_of
+from kingslayer.history.checks import gap
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.verdict import Verdict
@@ -41,7 +42,8 @@ class Reach:
 
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
-        return Verdict(status="valid", reasons=(*(self._missed(history) if self.expires else ()), *unhit(history)))
+        reasons = (*(self._missed(history) if self.expires else ()), *unhit(history))
+        return Verdict(status="valid", reasons=reasons, checks=tuple(gap(self.name, why) for why in reasons))
 
     def _missed(self, history: History) -> Iterator[str]:
         pauses = [each for each in history.faults if each.has(Effect.PAUSES)]

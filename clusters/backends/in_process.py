@@ -140,9 +140,15 @@ class MemoryNode:
         """Answer like a shell that does not know the command."""
         return 127, f"{argv[0]}: command not found (a node in memory has no commands)\n"
 
-    async def read(self, path: str, *, offset: int = 0, tail_bytes: int | None = None) -> bytes:
+    async def read(
+        self, path: str, *, offset: int = 0, tail_bytes: int | None = None, size: int | None = None
+    ) -> bytes:
         data = self._files.get(path, b"")
-        return data[offset:] if tail_bytes is None else data[max(0, len(data) - tail_bytes) :]
+        return (
+            data[offset : None if size is None else offset + size]
+            if tail_bytes is None
+            else data[max(0, len(data) - tail_bytes) :]
+        )
 
     async def size(self, path: str) -> int:
         return len(self._files.get(path, b""))

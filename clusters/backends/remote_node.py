@@ -113,7 +113,9 @@ class RemoteNode:
         code, output = await self.agent.call("run", argv=list(argv), limit_s=timeout_s, timeout_s=timeout_s + 5)
         return code, output
 
-    async def read(self, path: str, *, offset: int = 0, tail_bytes: int | None = None) -> bytes:
+    async def read(
+        self, path: str, *, offset: int = 0, tail_bytes: int | None = None, size: int | None = None
+    ) -> bytes:
         if tail_bytes is not None and tail_bytes < 0:
             raise ValueError(f"tail_bytes must not be negative: {tail_bytes}")
         offset = offset if tail_bytes is None else -tail_bytes
@@ -124,9 +126,9 @@ class RemoteNode:
             data = base64.b64decode(piece["data"])
             pieces.append(data)
             offset = piece["offset"] + len(data)
-            if not data or offset >= piece["size"]:
+            if not data or offset >= piece["size"] or (size is not None and sum(map(len, pieces)) >= size):
                 break
-        return b"".join(pieces)
+        return b"".join(pieces)[:size]
 
     async def size(self, path: str) -> int:
         size: int = (await self.agent.call("read", path=path, offset=0, size=0))["size"]

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
 from kingslayer.options.click_types import in_range
-from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
+from kingslayer.options.config import ADAPTABLE, DESCRIPTION, OPTIONS, RunConfig
 from kingslayer.options.option import split_names
 from kingslayer.options.settings_files import describes_workers
 from kingslayer.platforms.needs import require_linux, require_posix
@@ -41,6 +42,7 @@ from kingslayer.text.terminal import say
 @options.budget("Another way to set --time-limit. With --seeds, it limits the total time of all runs instead.")
 @options.STORE
 @options.AS_JSON
+@click.option("--adapt", hidden=True, help="For the runs of a batch: the keys whose given values may still adapt.")
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
 
@@ -75,6 +77,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     if not options.is_typed("workload"):
         del flags["workload"]  # a scenario has its own default
     chosen, console = config(system, flags), output.Console(as_json=as_json)
+    left_open = [key for key in _untyped() if key != "time_limit" or seconds is None]
+    chosen = replace(chosen, adapts=(*left_open, *split_names(flags["adapt"] or "")))
     if seeds is None:
         return session.run(chosen, store, console).summary.exit_code
     result, tried = search.search_within(chosen, seeds, seconds or math.inf, store, console)
@@ -112,6 +116,11 @@ def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     config = configure(default_system() if system is None else system, values)
     check_points(config)
     return config
+
+
+def _untyped() -> tuple[str, ...]:
+    """Return the options that may adapt. Click gives the command their defaults as if the user had typed them."""
+    return tuple(key for key in ADAPTABLE if not options.is_typed(key))
 
 
 def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
@@ -173,6 +182,7 @@ def campaign(
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
     rows = campaign.plan(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
+    rows = [replace(row, adapts=_untyped()) for row in rows]
     if not rows:
         what = (
             f"no workload can test {', '.join(systems)}: each workload needs operations that the system does not offer"

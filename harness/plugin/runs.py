@@ -103,7 +103,8 @@ class RunWorkload:
         changes = {"seed": self._derived_seed(), **values, **merged}
         config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
         usual_s = self._interval_s or in_turn_s(config)
-        return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s))
+        adapts = tuple(key for key in session.adapts if key not in values)
+        return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s), adapts=adapts)
 
     def _on_cluster(self, config: RunConfig) -> Result:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer import nemesis
 from kingslayer.api.errors import ClusterError, HarnessError
@@ -24,7 +25,7 @@ from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
 from kingslayer.harness.plugin.text import RunProperties, runs_of
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.configure import configure, left_open
 from kingslayer.harness.subjects.cluster.scenario import why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -228,6 +229,7 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
     try:
         values = options.of_runs(pytest_config) | ({} if seed is None else {"seed": seed})
         config = configure(options.system(pytest_config), values)
+        config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
         session = Session.open(config, Log(), is_local=False)
     except ClusterError as error:

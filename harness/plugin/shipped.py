@@ -21,10 +21,6 @@ from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
-_NOT_PLAYED: Final[dict[Cause | None, str]] = {
-    Cause.FAULT_MISSED: "the situation that it needs did not occur: {goal}",
-    Cause.TOO_FEW_OPERATIONS: "too few operations succeeded within its short timeouts",
-}
 
 
 def is_shipped(item: pytest.Item) -> bool:
@@ -46,14 +42,14 @@ class RunShipped(RunWorkload):
             return super()._run(config, execute, replay)
         except Inconclusive as error:
             scenario = scenario_in(config.nemesis)
-            if scenario is None or error.cause not in _NOT_PLAYED:
+            if scenario is None or error.cause is not Cause.FAULT_MISSED:
                 raise
-            why = _NOT_PLAYED[error.cause].format(goal=scenario.facts.reaches)
+            why = f"the situation that it needs did not occur: {scenario.facts.reaches}"
             pytest.skip(f"the scenario {config.nemesis[0]} could not test for the bug that it targets: {why}")
 
     def _known(self, result: Result) -> str:
         summary = result.summary
         notes = [(each.kind, explanation(each, result.record.config, result.history)) for each in summary.anomalies]
-        if summary.interrupted or not notes or not all(note for _, note in notes):
+        if summary.interrupted or summary.has_crashed or not notes or not all(note for _, note in notes):
             return ""
         return f"known, see `kingslayer docs findings`: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"

@@ -5,10 +5,13 @@ from __future__ import annotations
 import os
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
@@ -17,6 +20,7 @@ from kingslayer.checkers.every_run.stats import OK_MIN, Stats
 from kingslayer.checkers.words import seconds
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.signals.computing import interruptible
+from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.history import History
 from kingslayer.history.lines import without_collections
@@ -66,9 +70,8 @@ def judge(
 ) -> Summary:
     """Check a history, and decide whether the run can be judged at all.
 
-    An anomaly is a fact whatever else went wrong, so the verdict is invalid first of all. Otherwise the verdict is
-    "error" if a fault was not verified, or if too few operations succeeded: such a run is not evidence. A signal ends
-    the check: the checkers that have not finished are then unknown.
+    The verdict follows from a list of checks, to which each checker adds at least one. An anomaly is a fact whatever
+    else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few operations succeeded.
 
     Args:
         history: of a run, or from a file.
@@ -82,9 +85,6 @@ def judge(
         parse_s: how long it took to read the history, in seconds.
         seed, store: of the run.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
-
-    Returns:
-        The verdict with all that is stored in verdict.json.
     """
     end, start = _end(history), time.perf_counter()
     early = _early(end, is_stopped=interrupted) if of_run else ()
@@ -98,15 +98,18 @@ def judge(
     problems += _all_missed(history) if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED else []
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
     counts = history.counts()
-    status = "error" if problems and verdict.status != "invalid" else verdict.status
-    causes = [verdict.cause, *(each.cause for each in problems), Cause.INTERRUPTED if interrupted else Cause.UNDECIDED]
-    if status == "valid" and not counts.ok and (of_run or not _has_only_statuses(history)):
-        status, causes = "unknown", [*causes, Cause.TOO_FEW_OPERATIONS]
+    listed = [*verdict.checks, *_of_run(history, problems, early, of_run)]
+    status: Literal["valid", "invalid", "unknown", "error"] = checks.status_of(listed)
+    if problems and status != "invalid":
+        status = "error"
+    elif verdict.status == "valid" and status == "unknown" and not counts.ok:
         why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
         remarks = (why, *remarks)
+    causes = [check.cause for check in listed if check.is_missing] + [Cause.INTERRUPTED] * interrupted
     return Summary(
         verdict=status,
-        cause=None if status in ("valid", "invalid") else gravest(causes),
+        checks=tuple(listed),
+        cause=None if status in ("valid", "invalid") else gravest([*causes, Cause.UNDECIDED]),
         anomalies=verdict.anomalies,
         ops=counts,
         faults=history.fault_outcomes(),
@@ -116,14 +119,49 @@ def judge(
         seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
         seed=seed,
         store=None if store is None else str(store),
-        reasons=(*verdict.reasons, *remarks, *early, *_notes(history, end)),
+        reasons=_counted([*verdict.reasons, *remarks, *early, *_notes(history, end)]),
         interrupted=interrupted,
     ).with_problems(problems)
 
 
-def _has_only_statuses(history: History) -> bool:
-    """Return whether a history is that of servers' logs, which have no clients."""
-    return not len(history.columns) and any(op.f == STATUS for op in history.non_client_events)
+def _evidence(history: History, name: str, count: int) -> dict[str, int]:
+    """Return a count of operations by its name. A history of servers' logs has no clients, so its statuses count."""
+    if len(history.columns):
+        return {name: count}
+    return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
+
+
+def _of_run(history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool) -> list[checks.Check]:
+    """Return the checks of the run itself: it came to its end, its faults took effect, and its clients were served."""
+    names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
+    found = [checks.not_checked(names.get(each.cause, "whole run"), each.message, each.cause) for each in problems]
+    found += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
+    usual = [checks.passed("operations", **_evidence(history, "successes", history.counts().ok))]
+    if of_run:
+        count = sum(fault.verified for fault in history.faults)
+        usual.append(checks.passed("faults", verified=count) if count else checks.not_applicable("faults", "none"))
+        usual.append(checks.passed("whole run", events=len(history)))
+    found += [check for check in usual if check.name not in {other.name for other in found}]
+    return found + [checks.gap("faults", why) for why in missed_remarks(history)]
+
+
+def _counted(notes: Sequence[str]) -> tuple[str, ...]:
+    """Return each note once, with its count if it was repeated."""
+    return tuple(note if count == 1 else f"{note} ({count} times)" for note, count in Counter(notes).items())
+
+
+def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
+    """Return a checker's verdict with at least one check, and with checks that agree with its status."""
+    if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
+        return verdict
+    if verdict.status == "invalid" or verdict.anomalies:
+        check = checks.failed(name, (anomaly.kind for anomaly in verdict.anomalies))
+    elif verdict.status == "valid":
+        check = checks.passed(name, **_evidence(history, "operations", len(history.columns)))
+    else:
+        why = verdict.reasons[0] if verdict.reasons else "the checker could not decide"
+        check = checks.not_checked(name, why, verdict.cause or Cause.UNDECIDED)
+    return replace(verdict, checks=(check, *verdict.checks))
 
 
 def _check_all(
@@ -133,18 +171,20 @@ def _check_all(
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdicts.append(_check(checker, history, warn))
+            verdicts.append(_listed(checker.name, _check(checker, history, warn), history))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
     if any(each.status == "invalid" for each in verdicts):  # an anomaly is enough evidence
-        verdicts = [each for each in verdicts if each.cause is not Cause.TOO_FEW_OPERATIONS]
-    return merge(verdicts), not left
+        verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
+    return merge(verdicts or [_listed("checkers", Verdict(status="unknown"), history)]), not left
 
 
 def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:
     """Run one checker. If it crashes, its verdict is unknown."""
     try:
-        return checker.check(history)
+        if not isinstance(verdict := checker.check(history), Verdict):
+            raise TypeError(f"it returned {verdict!r} instead of a Verdict")
+        return verdict
     except HarnessError:
         raise
     except MemoryError:
@@ -164,7 +204,9 @@ def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
     names = ", ".join(checker.name for checker in checkers)
     again = "the same command" if store is None else f"`kingslayer check {command_line([store])}`"
     return Verdict(
-        status="unknown", reasons=(f"interrupted before these checks were done: {names}; repeat them with {again}",)
+        status="unknown",
+        reasons=(f"interrupted before these checks were done: {names}; repeat them with {again}",),
+        checks=tuple(checks.not_checked(checker.name, "interrupted", Cause.INTERRUPTED) for checker in checkers),
     )
 
 
@@ -185,7 +227,14 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
 def _notes(history: History, end: Op | None) -> list[str]:
     """Return what else a reader of the verdict should know of the run."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
-    return [*stall_remarks(history), *exception_remarks(history), *missed_remarks(history), *_growth(history), *cut_off]
+    return [
+        *stall_remarks(history),
+        *exception_remarks(history),
+        *missed_remarks(history),
+        *_growth(history),
+        *_second_heals(history),
+        *cut_off,
+    ]
 
 
 def _is_whole(end: Op | None) -> bool:
@@ -292,6 +341,13 @@ def _changed(history: History) -> list[str]:
         for op in history.non_client_events
         if op.f == CONDITION and op.error is not None
     ]
+
+
+def _second_heals(history: History) -> Iterator[str]:
+    for op in history.non_client_events:
+        match op.f, op.value:
+            case "heal", {"kind": kind, "evidence": {"first_attempt": error}}:
+                yield f"a fault ({kind}) was healed at the second attempt; the first one ended with: {error}"
 
 
 def _growth(history: History) -> list[str]:

@@ -1,28 +1,43 @@
-"""The time limit of a run's last phase. It is extended for calls of which it is still open whether they are stuck."""
+"""The last phase of a run lasts while clients make progress, and takes the load off before a call counts as stuck."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from random import Random
+from typing import Any, Final
 
-from kingslayer.generator.base import FOREVER_NS, Context, Generator, Source, Wait
+from msgspec.structs import replace
+
+from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator, Source, Wait
 from kingslayer.harness.run.routes import Route
-from kingslayer.history.op import Call
+from kingslayer.history.op import Call, EventType, freeze
+
+POLL_NS: Final = SECOND_NS // 20
+BACKLOG_S: Final = 20.0
+"""The timeout of a worker's first try alone. The server may still work on requests whose clients have given up."""
+PROGRESS_MAX_NS: Final = 300 * SECOND_NS
+"""New keys extend the phase for at most this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class LastPhase(Generator):
     """The calls of `inner` for `usual_ns`. A worker goes on while its route is undecided, for up to `longest_ns`.
 
+    Both times count from the last success on a new key, so a slow cluster has all its keys read. A worker whose call
+    is overdue tries it alone: the other workers wait until it has succeeded, or has failed on every node.
+
     Attributes:
         routes: by the number of the worker.
+        cut_off: the workers whose time ran out before their operations did.
     """
 
     inner: Generator
     routes: Sequence[Route]
     usual_ns: int
     longest_ns: int
+    cut_off: set[int] = field(default_factory=set)
 
     def start(self, random: Random) -> Source:
         """Return a source for the clients."""
@@ -33,20 +48,54 @@ class _Source(Source):
     def __init__(self, phase: LastPhase, inner: Source) -> None:
         self._phase = phase
         self._inner = inner
-        self._begin_ns = -1
+        self._first_ns = self._begin_ns = -1
+        self._served: set[Any] = set()
+        self._busy: set[int] = set()
+        self._were_alone: set[int] = set()
+        self._alone: int | None = None
+        self._has_stuck_call = self._has_progressed = False
 
     def next(self, context: Context) -> Call | Wait | None:
+        if self._first_ns < 0:
+            self._first_ns = self._begin_ns = context.time_ns
+        if self._has_progressed:
+            self._begin_ns, self._has_progressed = min(context.time_ns, self._first_ns + PROGRESS_MAX_NS), False
+        self._busy.discard(context.worker)
+        found = Wait(context.time_ns + POLL_NS) if self._must_wait(context) else self._within_limit(context)
+        if found is None and self._alone == context.worker:
+            self._alone = None
+        if type(found) is Call:
+            self._busy.add(context.worker)
+            if self._alone == context.worker and context.worker not in self._were_alone:
+                self._were_alone.add(context.worker)
+                found = replace(found, lasts_s=max(found.lasts_s, BACKLOG_S))
+            if (place := (found.f, freeze(found.key))) not in self._served:
+                context.on_end.append(partial(self._ended, place))
+        return found
+
+    def _ended(self, place: Any, outcome: EventType) -> None:
+        if outcome == "ok":
+            self._served.add(place)
+            self._has_progressed = True
+
+    def _must_wait(self, context: Context) -> bool:
+        route = self._phase.routes[context.worker]
+        if self._alone in (None, context.worker):
+            self._has_stuck_call |= route.is_stuck  # then the load was not the reason
+            self._alone = context.worker if route.is_overdue(context.time_ns) and not self._has_stuck_call else None
+        return self._alone is not None and (self._alone != context.worker or bool(self._busy))
+
+    def _within_limit(self, context: Context) -> Call | Wait | None:
         phase = self._phase
-        if self._begin_ns < 0:
-            self._begin_ns = context.time_ns
         usual_end_ns = self._begin_ns + phase.usual_ns
         is_extended = phase.routes[context.worker].is_undecided(usual_end_ns)
         end_ns = self._begin_ns + phase.longest_ns if is_extended else usual_end_ns
         if context.time_ns >= end_ns:
+            phase.cut_off.add(context.worker)
             return None
         found = self._inner.next(context)
         if type(found) is not Wait:
             return found
         if found.until_ns >= FOREVER_NS:  # it waits for other workers, so it does not try its own call any more
-            end_ns = usual_end_ns
+            end_ns, self._alone = usual_end_ns, None
         return Wait(min(found.until_ns, end_ns), found.early) if context.time_ns < end_ns else None

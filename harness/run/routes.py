@@ -83,10 +83,23 @@ class Route:
     def __init__(self, routes: Routes, number: int, clients: int) -> None:
         self.node = routes.nodes[number % len(routes.nodes)]
         self._routes = routes
-        self._is_resident = number < min(len(routes.nodes), clients // 2)
+        self.assign(number, clients)
         self._followers: set[str] = set()
         self._troubles = 0
         self._failing: dict[str, _Failing] = {}
+
+    def assign(self, number: int, clients: int) -> None:
+        """Decide whether this worker stays at its node, among this many clients."""
+        self._is_resident = number < min(len(self._routes.nodes), clients // 2)
+
+    def is_overdue(self, now_ns: int) -> bool:
+        """Return whether a call has failed for the whole bound, and not yet on every node."""
+        return self.is_undecided(now_ns - (self._routes.bound_ns or 0) + 1)
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether a call has failed on every node after the bound."""
+        return any(len(call.failed_late) == len(self._routes.nodes) for call in self._failing.values())
 
     @property
     def stays(self) -> bool:

@@ -40,8 +40,8 @@ from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, RUN, WORKERS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.nemesis import Nemesis
-from kingslayer.nemesis.schedule.follow import follow, workers_needed
-from kingslayer.options.config import RunConfig, RunRecord, Schedule
+from kingslayer.nemesis.schedule.follow import Gates, follow, workers_needed
+from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.platforms.clock import now_ns
 from kingslayer.release import VERSION
 from kingslayer.text.quoting import command_line
@@ -50,12 +50,13 @@ Job = Coroutine[Any, Any, None]
 
 
 class Started(NamedTuple):
-    """A subject that is ready for clients. RunRecord describes `nodes`, `versions` and `settings`."""
+    """A subject that is ready for clients. RunRecord describes the fields but `faults`."""
 
     nodes: Mapping[str, str]
     faults: Nemesis | None = None
     versions: Mapping[str, str] = {}
     settings: Mapping[str, Any] = {}
+    expected: Expected | None = None
 
 
 class Subject(ABC):
@@ -64,12 +65,14 @@ class Subject(ABC):
     Attributes:
         config: with all defaults filled in.
         schedule: of the faults. At its end, the subject may add what the faults have decided.
+        gates: hold back its faults, if they wait for progress.
         has_workers: whether it is a library with workers, of which reports then speak in place of nodes.
         test: the name of the test that does the run, for reports.
     """
 
     config: RunConfig
     schedule: Schedule = Schedule()
+    gates: Gates | None = None
     has_workers = False
     test = ""
 
@@ -92,6 +95,10 @@ class Subject(ABC):
     @abstractmethod
     def client(self, node: str) -> Client:
         """Return a new client of a node."""
+
+    async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
+        """Get the clients ready, and return the jobs that steer them."""
+        return ()
 
     @abstractmethod
     def generator(self, run: Run) -> Generator:
@@ -137,6 +144,7 @@ class Run:
     stop: Stop = field(default_factory=Stop)
     has_report: bool = True
     clock_ns: Callable[[], int] = now_ns
+    _record: RunRecord = field(init=False, repr=False, compare=False)
 
     @cached_property
     def folder(self) -> RunFolder:
@@ -186,18 +194,17 @@ class Run:
             async with AsyncExitStack() as stack:
                 with booting():
                     started = await stack.enter_async_context(self.subject.running(self))
-                record = self.store_record(self._describe(started))
+                self.store_record(self._describe(started))
                 with self.stop.on_error():
                     await self._drive(started)
             with self.stop.on_error():
                 self._record_end()
-                if self.subject.schedule != record.schedule:
-                    record = self.store_record(replace(record, schedule=self.subject.schedule))
+                self.update_record()
         finally:
             if "recorder" in vars(self):
                 with self.stop.on_error():
                     self.recorder.close()
-        return record
+        return self._record
 
     async def keep_evidence(self, *, is_invalid: bool) -> None:
         """Let the subject store what it keeps only of an invalid run."""
@@ -214,7 +221,14 @@ class Run:
         """Write run.json and schedule.json, and return the record."""
         self.folder.write_json(files.RUN, record)
         self.folder.write_json(files.SCHEDULE, record.schedule)
+        self._record = record
         return record
+
+    def update_record(self) -> None:
+        """Write run.json again if the subject has changed its configuration or its schedule."""
+        record = replace(self._record, config=self.subject.config, schedule=self.subject.schedule)
+        if record != self._record:
+            self.store_record(record)
 
     def _describe(self, started: Started) -> RunRecord:
         versions = {"kingslayer": VERSION, "python": platform.python_version(), "kernel": platform.release()}
@@ -229,6 +243,7 @@ class Run:
             settings=dict(started.settings),
             schedule=self.subject.schedule,
             epoch_ns=time.time_ns() - self.recorder.now_ns(),
+            expected=started.expected,
         )
 
     async def _drive(self, started: Started) -> None:
@@ -243,11 +258,13 @@ class Run:
         jobs = [self._report_progress(faults), record_own_stalls(self.recorder), *jobs]
         background = [asyncio.create_task(self._in_background(job)) for job in jobs]
         try:
+            background += [asyncio.create_task(self._in_background(job)) for job in await subject.connect(self, drive)]
             what = f"{config.concurrency} clients for {config.time_limit_s:g} s, seed {config.seed}"
             self.observer.phase(f"running {what}; operations per second, by outcome:")
             with self.stop.on_error():
                 main = subject.generator(self)
-                main = main if faults is None else nemesis(follow(subject.schedule, faults.is_settled), main)
+                if faults is not None:
+                    main = nemesis(follow(subject.schedule, faults.is_settled, subject.gates), main)
                 await drive.run(main, self.random, self.stop)
             if faults is not None and (heals := faults.active()):  # after an early stop
                 self.observer.phase("healing")

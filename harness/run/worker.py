@@ -29,7 +29,7 @@ from kingslayer.generator.base import FOREVER_NS, SECOND_NS, Context, Generator,
 from kingslayer.harness.run.last_phase import LastPhase
 from kingslayer.harness.run.recorder import FLUSH_S, Recorder
 from kingslayer.harness.run.routes import Route, Routes
-from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.signals.hooks import contained, limited
 from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
 
 TICK_S: Final = 0.01
@@ -45,6 +45,10 @@ OPEN_MIN_S: Final = 1.0
 """How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
 time would say nothing about the system."""
 
+CONNECT_S: Final = 15.0
+"""How long a client may take to start and to connect before the run. Later it gets OPEN_FACTOR times what it took."""
+OPEN_FACTOR: Final = 3
+
 CLOSE_S: Final = 0.5
 CUT_AGAIN_S: Final = 0.5
 CUTS_MAX: Final = 3
@@ -52,6 +56,8 @@ CUTS_MAX: Final = 3
 
 ClientFactory = Callable[[str], Client]
 """Makes a client of the node with this name; the client is not opened yet."""
+Listener = Callable[[Call, str, int, EventType], None]
+"""Takes a finished operation: its call, its node, when it began, and its outcome."""
 
 
 class Worker:
@@ -69,6 +75,8 @@ class Worker:
 
     Attributes:
         deadline_ns: when the present operation is cancelled; 0 while there is none.
+        timeout_ns: of the operations that begin from now on.
+        listener: is told of each operation.
     """
 
     def __init__(
@@ -85,7 +93,9 @@ class Worker:
         self._node = None if route is None else route.node
         self._make_client = client
         self._recorder = recorder
-        self._timeout_ns = None if timeout_s is None else int(timeout_s * SECOND_NS)
+        self.timeout_ns = None if timeout_s is None else int(timeout_s * SECOND_NS)
+        self.listener: Listener | None = None
+        self._open_s = OPEN_MIN_S
         self._client: Client | None = None
         self._task: asyncio.Task[Any] | None = None
         self._cuts = 0
@@ -150,6 +160,8 @@ class Worker:
         if self._end():
             value, outcome, observed, error = call.value, "info", msgspec.UNSET, TIMED_OUT
         record(process, outcome, call.f, node, call.key, value, observed, error)
+        if self.listener is not None:
+            self.listener(call, node or "", started_ns, outcome)
         if isinstance(raised, ContractError):
             raise raised
         if raised is not None:
@@ -167,6 +179,19 @@ class Worker:
             # Clients of a dead node fail at once. Without a pause they would use up the rate of all others.
             await asyncio.sleep(min(BACK_OFF_MIN_S * 2 ** min(self._refusals, 8), BACK_OFF_MAX_S))
         return outcome
+
+    async def connect(self) -> None:
+        """Open a client before the first operation. If that fails, the operation tries again, and records why."""
+        self._client = self._make_client(self._node or "")
+        begin_ns = self._recorder.now_ns()
+        try:
+            await limited(CONNECT_S, self._client.open)
+        except Exception:  # a client may fail to connect with any error
+            client, self._client = self._client, None
+            with contextlib.suppress(Exception):
+                await limited(CLOSE_S, client.close)
+        else:
+            self._open_s = max(OPEN_MIN_S, OPEN_FACTOR * (self._recorder.now_ns() - begin_ns) / SECOND_NS)
 
     async def close(self) -> None:
         """Close the client, if one is open."""
@@ -193,8 +218,8 @@ class Worker:
 
     def _begin(self, method: str, started_ns: int, least_s: float = 0.0) -> None:
         self._method = method
-        if self._timeout_ns is not None:
-            self.deadline_ns = started_ns + max(self._timeout_ns, int(least_s * SECOND_NS))
+        if self.timeout_ns is not None:
+            self.deadline_ns = started_ns + max(self.timeout_ns, int(least_s * SECOND_NS))
 
     def _end(self) -> bool:
         """Return whether the operation was late. If so, its answer does not count: it is info."""
@@ -216,7 +241,7 @@ class Worker:
         client = self._make_client(self._node or "")
         self._client = client
         reason: BaseException | None = None
-        self._begin("open", self._recorder.now_ns(), OPEN_MIN_S)
+        self._begin("open", self._recorder.now_ns(), self._open_s)
         try:
             await contained(client.open)
         except (Exception, asyncio.CancelledError) as raised:  # a client may fail to connect with any error
@@ -290,6 +315,7 @@ class Drive:
             Worker(Context(number, number, workers, concurrency), route, client, recorder, timeout_s)
             for number, route in enumerate(self._routes)
         ]
+        self._clients = [*self._workers]
         for number in range(1, nemesis_workers + 1):
             assert nemesis is not None
             context = Context(-number, NEMESIS, workers, concurrency)
@@ -300,17 +326,34 @@ class Drive:
         self._busy = 0
         self._stuck = 0  # workers that wait for `_changed` without a time limit
 
-    def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> Generator:
+    async def connect(self) -> None:
+        """Open all clients, so that the run does not begin while client programs still start."""
+        await asyncio.gather(*(worker.connect() for worker in self._clients))
+
+    def observe(self, listener: Listener) -> None:
+        """Tell a listener of each operation of a client."""
+        for worker in self._clients:
+            worker.listener = listener
+
+    def set_load(self, clients: int, timeout_s: float) -> None:
+        """Set the timeout of further operations, and say how many clients the generator now uses."""
+        self._timeout_ns = int(timeout_s * SECOND_NS)
+        for number, (worker, route) in enumerate(zip(self._clients, self._routes, strict=True)):
+            worker.timeout_ns = self._timeout_ns
+            route.assign(number, clients)
+
+    def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> LastPhase:
         """Begin the last phase, and return the clients' final operations with their time limit.
 
         Args:
             final: the operations.
-            usual_s: the limit. A call that is failing by then goes on until it succeeds or is known to be stuck.
+            usual_s: the limit, from the last success on a new key. A call that is failing by then goes on until it
+                succeeds or is known to be stuck.
             bound_s: a call that has failed for this long is tried on every node. If all fail, it is stuck.
         """
         self.routes.bound_ns = bound_ns = int(bound_s * SECOND_NS)
         usual_ns = int(usual_s * SECOND_NS)
-        longest_ns = usual_ns + (len(self.routes.nodes) + 2) * (bound_ns + self._timeout_ns)
+        longest_ns = usual_ns + (len(self.routes.nodes) + 2) * (bound_ns + 2 * self._timeout_ns)
         return LastPhase(final, self._routes, usual_ns, longest_ns)
 
     async def run(self, generator: Generator, random: Random, stop: asyncio.Event) -> None:

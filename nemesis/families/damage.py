@@ -24,7 +24,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.nemesis.families.membership import Membership, MembershipParams
 from kingslayer.nemesis.families.membership import choose as choose_member
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.measure import require_running, signal_servers, states, wait_states
+from kingslayer.nemesis.measure import log_sizes, require_running, signal_servers, states, wait_states
 from kingslayer.platforms.signals import SIGKILL
 
 How = Literal["flip", "truncate", "old", "misplace", "zero", "stale"]
@@ -107,10 +107,11 @@ class Damage:
             {"dead"},
             "the servers had to be killed before their files are damaged, but did not all die",
         )
+        sizes = await log_sizes(self._cluster, self._hit)
         for name in self._hit:
             self._damaged[name] = await nodes[name].files.damage(params.how, patterns, params.share)
             await self._cluster.restart(name)
-        return {"nodes": list(self._hit)}
+        return {"nodes": list(self._hit)} | sizes
 
     async def verify(self) -> dict[str, Any]:
         """Return the damage, as the agent has read it back, and the servers' states. Any state is right."""
@@ -127,7 +128,7 @@ class Damage:
         change = Membership(self._cluster, MembershipParams("one", self._hit, shares=self._params.shares))
         await change.inject()
         await change.verify()
-        return {"before": before} | await change.heal()
+        return {"before": before} | await log_sizes(self._cluster, self._hit) | await change.heal()
 
 
 FAMILY = Family(

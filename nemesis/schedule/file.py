@@ -57,7 +57,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
         message = f"{path}: fault {after.fault} ({after.kind}) starts before fault {before.fault} ({before.kind})"
         hint = f"both change {found[2]}, so they cannot be active at once: change start_s or stop_s"
         raise UsageError(f"{message} is healed", hint)
-    return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)))
+    return Schedule(tuple(msgspec.convert(steps, list[Step], from_attributes=True)), schedule.waits)
 
 
 def check(step: Step, nodes: Sequence[str]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any, Final, Literal
@@ -33,6 +33,35 @@ def workers_needed(schedule: Schedule) -> int:
     return max((sum(each.start_s <= step.start_s < each.stop_s for each in steps) for step in steps), default=1)
 
 
+@dataclass(slots=True)
+class Gates:
+    """Lets a run hold back faults until the cluster is ready for them. The sets have the numbers of faults.
+
+    Attributes:
+        closed: these may not begin yet. The run removes them.
+        ahead: these have a gate, closed or open, and have not begun.
+        over: these are healed, or were not injected.
+        delay_s: how much later than planned the faults now come.
+    """
+
+    closed: set[int]
+    ahead: set[int]
+    over: set[int] = field(default_factory=set)
+    delay_s: float = 0.0
+
+    @classmethod
+    def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
+        """Return gates before the first fault and each episode; or before each fault, if the schedule says so."""
+        closed: set[int] = set()
+        quiet_s, episode = 0.0, 0
+        for step in sorted(schedule.steps, key=lambda step: step.start_s):
+            may_wait = (schedule.waits or step.episode > episode) and quiet_s <= step.start_s < time_limit_s
+            if may_wait or not closed:
+                closed.add(step.fault)
+            quiet_s, episode = max(quiet_s, step.stop_s), max(episode, step.episode)
+        return cls(closed, {*closed})
+
+
 @dataclass(frozen=True, slots=True)
 class follow(Generator):  # noqa: N801 - generators read as verbs where they are composed
     """Gives out the calls of every fault in a schedule, each when it is due, to any free worker of the nemesis.
@@ -44,13 +73,16 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
     In episodes the order and the length of the faults matter. So a fault that begins late delays all later ones, and an
     episode that could only begin after the planned end is left out. An episode also waits until the cluster has
     recovered from the one before, which `is_settled` tells.
+
+    With `gates`, a fault that has waited at its gate delays all later ones, and none is left out.
     """
 
     schedule: Schedule
     is_settled: Callable[[], bool] = lambda: True
+    gates: Gates | None = None
 
     def start(self, random: Random) -> Source:
-        return _Source(self.schedule.steps, self.is_settled)
+        return _Source(self.schedule.steps, self.is_settled, self.gates)
 
 
 class _FaultProgress:
@@ -108,9 +140,10 @@ class _FaultProgress:
 
 
 class _Source(Source):
-    def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool]) -> None:
+    def __init__(self, steps: Sequence[Step], is_settled: Callable[[], bool], gates: Gates | None) -> None:
         self._start_ns, self._episode, self._is_settled = -1, 0, is_settled
-        self._end_s = max((step.stop_s for step in steps), default=0.0)
+        self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
+        self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
         for step in sorted(steps, key=lambda step: step.start_s):
             one = family(step.kind)
@@ -118,7 +151,11 @@ class _Source(Source):
                 fault
                 for fault in self._faults
                 if fault.step.stop_s <= step.start_s
-                and (0 < fault.step.episode < step.episode or share_a_hold(one, family(fault.step.kind)))
+                and (
+                    step.fault in self._gates.ahead
+                    or 0 < fault.step.episode < step.episode
+                    or share_a_hold(one, family(fault.step.kind))
+                )
             ]
             self._faults.append(_FaultProgress(step, after))
 
@@ -137,17 +174,29 @@ class _Source(Source):
         now_s = (context.time_ns - self._start_ns) / SECOND_NS
         if 0 < self._episode < fault.step.episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled():
             return Wait(context.time_ns + SETTLE_POLL_NS)
-        if fault.step.episode and fault.state == "planned" and not self._keep_pace(fault.step, now_s):
+        if fault.step.fault in self._gates.closed:
+            return Wait(context.time_ns + SETTLE_POLL_NS)
+        if fault.state == "planned" and not self._keep_pace(fault.step, now_s):
             return self.next(context)
-        context.on_end.append(partial(_FaultProgress.ended, fault))
+        context.on_end.append(partial(self._ended, fault))
         return fault.call(now_s)
+
+    def _ended(self, fault: _FaultProgress, outcome: EventType) -> None:
+        fault.ended(outcome)
+        if fault.state == "done":
+            self._gates.over.add(fault.step.fault)
 
     def _keep_pace(self, step: Step, now_s: float) -> bool:
         """Delay the faults that have not begun as much as this step is late. Return False if they are left out."""
+        has_gate, late_s = step.fault in self._gates.ahead, max(0.0, now_s - step.start_s)
+        if not (has_gate or step.episode):
+            return True
         is_in_time = step.episode == self._episode or not self._episode or now_s < self._end_s
         self._episode = step.episode
+        self._gates.ahead.discard(step.fault)
+        self._gates.delay_s += late_s
         for fault in self._faults:
-            if fault.state == "planned" and fault.step.episode:
-                fault.delay(max(0.0, now_s - step.start_s))
+            if fault.state == "planned" and (has_gate or fault.step.episode):
+                fault.delay(late_s)
                 fault.state = "planned" if is_in_time else "done"
         return is_in_time

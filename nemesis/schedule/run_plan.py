@@ -129,7 +129,7 @@ def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
         if step.kind in AT_POINTS and not step.params.keys() & {"site", "pattern"}:
             steps[at] = replace(step, params=step.params | {"pattern": config.points})
             file.check(steps[at], config.node_names())
-    return Schedule(tuple(steps))
+    return replace(schedule, steps=tuple(steps))
 
 
 def _planned(config: RunConfig, missing: Collection[str], style: Style, failover_s: float) -> Schedule:

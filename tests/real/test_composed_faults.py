@@ -248,7 +248,7 @@ def test_an_early_stop_heals_all_that_is_on(tmp_path: Path) -> None:
 
 @pytest.mark.netns
 def test_kill_9_under_overlapping_faults_leaves_nothing(tmp_path: Path) -> None:
-    """5 s after `kill -9` of the harness no server is left, and the incomplete history is valid, or too short."""
+    """5 s after `kill -9` of the harness no server is left, and the incomplete history accuses nobody."""
     with storming(tmp_path) as run:
         assert servers_on_host(tmp_path)
         run.kill()
@@ -256,4 +256,4 @@ def test_kill_9_under_overlapping_faults_leaves_nothing(tmp_path: Path) -> None:
         until_now(lambda: not servers_on_host(tmp_path), "no server is left")
     done = subprocess.run([COMMAND, "check", "store/latest", "--json"], cwd=tmp_path, capture_output=True, text=True)
     summary = json.loads(done.stdout)
-    assert summary["verdict"] == "valid" or summary["cause"] == "too-few-operations", done.stdout
+    assert (summary["anomalies"], summary["cause"]) == ([], "interrupted"), done.stdout

@@ -22,9 +22,13 @@ import pytest
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.harness.exact import replay
+from kingslayer.harness.run import runner
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster import pace
+from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.described import Described
 from kingslayer.nemesis.schedule import file as schedules
+from kingslayer.nemesis.schedule.follow import Gates, follow
 from tests.released import record
 from tests.released.plans import planned
 from tests.released.record import kingslayer
@@ -118,8 +122,32 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
     assert ":type :ok" in Path("history.edn").read_text()
 
 
+@pytest.fixture
+def by_the_clock(monkeypatch):
+    """Switch off what 0.4.0 added to a run: waits, canaries and the final timeout. Nothing else may have changed."""
+    monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
+    monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
+    monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)
+    monkeypatch.setattr(pace, "FINAL_TIMEOUT_S", 0)
+
+
+@pytest.mark.parametrize(
+    "words", [words for words in SEEDS if words.split()[1] == "memory"], ids=lambda words: words.split()[5]
+)
+def test_a_seed_plans_the_same_faults(words, tmp_path, monkeypatch):
+    """The baseline may delay them, but all by the same time."""
+    monkeypatch.chdir(tmp_path)
+    kingslayer(words)
+    now, then = record.course("store/latest"), SEEDS[words]
+    assert now["steps"] == then["steps"]
+    delays_ns = [
+        int(new.split()[2]) - int(old.split()[2]) for new, old in zip(now["faults"], then["faults"], strict=True)
+    ]
+    assert delays_ns == pytest.approx([delays_ns[0]] * len(delays_ns), abs=10**6)
+
+
 @pytest.mark.parametrize("words", SEEDS, ids=lambda words: "-".join(words.split()[1:6:4]))
-def test_a_seed_gives_the_same_run(words, tmp_path, monkeypatch):
+def test_a_seed_gives_the_same_run(words, tmp_path, monkeypatch, by_the_clock):
     """A simulated run has the operations and the faults that the release gave it for the same seed."""
     monkeypatch.chdir(tmp_path)
     kingslayer(words)
@@ -128,7 +156,7 @@ def test_a_seed_gives_the_same_run(words, tmp_path, monkeypatch):
 
 @every_release
 @pytest.mark.parametrize("faults", ["--nemesis faults.toml", "--schedule schedule.json"])
-def test_a_schedule_gives_the_same_faults(release, faults, tmp_path, monkeypatch):
+def test_a_schedule_gives_the_same_faults(release, faults, tmp_path, monkeypatch, by_the_clock):
     """A schedule in TOML, and the schedule.json that was planned from it, give the steps of the stored run."""
     stored = RUNS[f"{release.name}-coordinator-valid"]
     monkeypatch.chdir(tmp_path)
@@ -178,7 +206,7 @@ def test_a_described_server_runs(tmp_path):
 
 
 @pytest.mark.parametrize("name", record.SCENARIOS)
-def test_a_scenario_plays_the_same_run(name, tmp_path, monkeypatch):
+def test_a_scenario_plays_the_same_run(name, tmp_path, monkeypatch, by_the_clock):
     """A built-in scenario and a user's file give the operations and faults of the stored run."""
     monkeypatch.chdir(tmp_path)
     shutil.copy(V0_3 / "scenario.toml", tmp_path)
@@ -215,6 +243,7 @@ def test_an_interrupted_night_resumes(release, tmp_path, monkeypatch):
     assert len(list(Path("nights").glob("memory-*/*"))) == seeds
 
 
+@pytest.mark.slow
 def test_an_interrupted_hunt_resumes(tmp_path, monkeypatch):
     """The hunt goes on in its own folder with new seeds. At its end, it writes a test for the stored finding."""
     monkeypatch.chdir(shutil.copytree(V0_2 / "hunt", tmp_path / "hunt"))
@@ -243,6 +272,7 @@ def test_an_interrupted_hunt_resumes(tmp_path, monkeypatch):
         ("b72c505/episodes", "two leaders in one term"),
     ],
 )
+@pytest.mark.slow
 def test_a_shrunk_test_finds_its_anomaly(name, kind, tmp_path):
     """The test that `shrink` wrote still fails, for its own reason."""
     folder = shutil.copytree(HERE / name, tmp_path / Path(name).name)
@@ -250,7 +280,7 @@ def test_a_shrunk_test_finds_its_anomaly(name, kind, tmp_path):
     done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     assert "1 failed" in done.stdout, done.stdout + done.stderr
     assert "AnomalyFound" in done.stdout or "INVALID" in done.stdout
-    assert kind in done.stdout
+    assert any(kind in path.read_text() for path in folder.glob("store/**/verdict.json"))
 
 
 @contextmanager

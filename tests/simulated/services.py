@@ -31,7 +31,7 @@ from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.worker import Drive
 from kingslayer.history.history import History
-from kingslayer.history.op import HEAL, INJECT, NEMESIS
+from kingslayer.history.op import END, FINAL, HEAL, INJECT, NEMESIS, RUN
 from kingslayer.history.verdict import Summary
 from tests import virtual_time
 from tests.simulated.faults import Faults
@@ -213,8 +213,11 @@ def simulate(workload_name: str, seed: int, folder: Path, bug: Bug) -> tuple[Sum
         recorder.record(NEMESIS, "invoke", HEAL, None, 0, None)
         recorder.record(NEMESIS, "ok", HEAL, None, 0, None)
         await asyncio.sleep(CALM_S)
+        recorder.record(RUN, "invoke", FINAL, None, None, {"late": [], "nodes": len(names)})
         await drive.run(time_limit(PHASE_S, workload.final()), random, asyncio.Event())
+        recorder.record(RUN, "ok", FINAL, None, None, None)
         await drive.close()
+        recorder.record(RUN, "ok", END, None, None, {})
         recorder.close()
 
     try:

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.soak
 RACE = "#include <pthread.h>\nint n; void *f(void *p) { for (;;) if (++n > 1e7) return p; }\n"
 RACE += "int main() { pthread_t t; pthread_create(&t, 0, f, 0); f(0); pthread_join(t, 0); }"
 JAVA = "class A { public static void main(String[] words) { %s } }"
+GO = 'package main\nimport ("log"; "time")\nfunc main() { n := 0; %s; time.Sleep(1e8); log.Print(n) }'
 THREAD = "import threading; threading.Thread(target=lambda: {}[1]).start()"
 
 
@@ -33,6 +34,14 @@ THREAD = "import threading; threading.Thread(target=lambda: {}[1]).start()"
         ("a.cc", "#include <map>\nint main() { std::map<int, int>().at(1); }", "c++ a.cc -o a", "panic"),
         ("A.java", JAVA % "assert false;", "java -ea A.java", "failed assertion"),
         ("A.java", JAVA % "words[1].length();", "java A.java", "panic"),
+        ("A.java", JAVA % "new java.util.ArrayDeque<String>().pop();", "java A.java", "panic"),
+        ("A.java", JAVA % "new NullPointerException().printStackTrace();", "java A.java", ""),
+        ("a.go", GO % "n = []int{}[n]", "go build -o a a.go", "panic"),
+        ("a.go", GO % "select {}", "go build -o a a.go", "panic"),
+        ("a.go", GO % "go func() { n++ }(); n++", "go build -race -o a a.go", "data race"),
+        ("a.go", GO % "defer func() { log.Print(recover()) }(); n = 1 / n", "go build -o a a.go", ""),
+        ("a.go", GO % 'log.Print("[health] Check failed: refused")', "go build -o a a.go", ""),
+        ("a.rs", 'fn main() { eprintln!("{}", std::backtrace::Backtrace::force_capture()) }', "rustc a.rs -o a", ""),
         ("a.py", "assert False", f"{sys.executable} a.py", "failed assertion"),
         ("a.py", THREAD, f"{sys.executable} a.py", "panic"),
     ],
@@ -47,7 +56,7 @@ def test_the_output_of_a_real_runtime(tmp_path: Path, file: str, source: str, co
     if "-o" in words:
         assert done.returncode == 0, done.stderr
         done = subprocess.run(["./a"], cwd=tmp_path, capture_output=True)
-    assert {alarm.pattern for alarm in Alarms(object()).find(done.stderr)} == {kind}, done.stderr
+    assert {alarm.pattern for alarm in Alarms(object()).find(done.stderr)} == {kind} - {""}, done.stderr
 
 
 def run(folder: Path, code: str, kind: str, verdict: str, keys: str = "", **params: str) -> dict:

@@ -103,7 +103,7 @@ async def require_answers(
         client = _Client(make(node, {}))
         try:
             await client.call("open")
-            await first_calls(client.call, f"kingslayer-first-{name}-{number}")
+            await first_calls(client.call, f"0-kingslayer-{name}-{number}")  # it sorts before the keys of workloads
             return
         except (OpError, OSError) as error:
             if why is None or not isinstance(error, NotLeader):  # the leader's answer explains more

@@ -68,7 +68,7 @@ class HttpChannel:
             raise NotLeader(told(reply), leader=operation.request.leader(reply, values))
         if outcome not in ("ok", "no"):
             raise (Definite if outcome == "fail" else Indefinite)(told(reply))
-        return _Answer(operation, reply, values, is_no=outcome == "no")
+        return _Answer(operation, reply, values, is_no=outcome == "no" or operation.says_no(reply, values))
 
 
 class _Answer(NamedTuple):

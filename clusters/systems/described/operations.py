@@ -8,8 +8,9 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Grant
+from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.methods import BUILT_IN, GIVEN, Method, is_struct, methods_of
 from kingslayer.clusters.systems.described.requests import HttpDefaults, Place, Request, RequestTable
 from kingslayer.clusters.systems.described.tables import require_keys, table
@@ -24,6 +25,9 @@ LEASE: Final = "lease"
 
 OLD_VERSION: Final = "old.version"
 """The placeholder of a cas that compares versions. `read` says where its answer has the version."""
+
+NEVER_REFUSED: Final = ("write", "enqueue", "acknowledge")
+"""These return nothing, and no server answers them with "no". So their `result` means nothing."""
 
 FURTHER: Final = {
     "cas": ("observed",),
@@ -69,11 +73,14 @@ class Operation:
         known = [*_placeholders(method), "client", *known]
         self.request = Request(given, defaults, known, where)
         self.places = _further_places(method, given, known, where)
-        self.may_create = True
+        self.may_create, self._lists_no = True, given.no is not None
         self.first_offset = 1 if given.first_offset is None else given.first_offset
         self._fields: dict[str, Place] | None = None
         self._whole: Place | None = None
-        if method.struct is not None and not isinstance(given.result, str):
+        self._succeeded: Place | None = None
+        if method.returns is types.NoneType and isinstance(given.result, str) and method.name not in NEVER_REFUSED:
+            self._succeeded = Place(given.result, known, where)
+        elif method.struct is not None and not isinstance(given.result, str):
             self._fields = _fields(method, given.result or {}, known, where)
         elif isinstance(given.result, dict):
             raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
@@ -83,6 +90,16 @@ class Operation:
         if method.struct is Grant and not has_id:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
+
+    def says_no(self, reply: Reply, values: Values) -> bool:
+        """Return whether the `result` of an operation that returns nothing, such as cas, says that it was refused."""
+        if self._succeeded is None:
+            return False
+        said = self._succeeded.read(reply, values)
+        if str(said).lower() not in ("true", "false", "1", "0") and not self._lists_no:
+            what = f"{self.request.where}: `result` must find true or false in the response, but found {shown(said)}"
+            raise ContractError(what, "remove `result`, and list the response to a refused operation under `no`")
+        return str(said).lower() == "false" or (str(said) == "0" and not self._lists_no)
 
     def result(self, reply: Reply, values: Values) -> Any:
         """Return the result in a reply that says that the operation happened."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+import logging
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -17,6 +18,7 @@ from kingslayer.clusters.systems.described.clients import Clients
 from kingslayer.clusters.systems.described.description import Description, read_description
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, require_answers
+from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.members import Members
 from kingslayer.clusters.systems.described.servers import (
     JOINS,
@@ -66,6 +68,7 @@ class DescribedSystem:
     info: ClassVar[SystemInfo]
     backends: Sequence[str] = ("netns", "docker", "ssh")  # only netns has the interpreters of this host
     logs: Sequence[str] = (LOG,)
+    probed_facets: Collection[str] = ()
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         description = self.description
@@ -131,6 +134,8 @@ class DescribedSystem:
 
     async def install(self) -> Sequence[Path]:
         """See System."""
+        for warning in idle_keys(self.description):
+            logging.getLogger(__name__).warning("warning: %s", warning)
         self._clients.require_program(self._chosen)
         return self._servers.paths
 
@@ -175,6 +180,7 @@ class DescribedSystem:
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
         kinds = [name for name in self.facets if "=" not in name][: 1 if self._clients.spoken else None]
+        kinds = [name for name in kinds if name in self.probed_facets] or kinds
         sources, has_cas = self._clients.sources, self.info.has_cas
         await _all(require_answers(name, self.facets[name], nodes, sources[name], has_cas=has_cas) for name in kinds)
         if self._status is not None:

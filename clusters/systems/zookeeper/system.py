@@ -45,6 +45,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
     info = SystemInfo(
         summary="ZooKeeper: tree of nodes on Zab; linearizable writes, three ways to read",
         versions=VERSIONS,
+        sparse_digests=True,
         options={"reads": ("quorum", "sync", "plain"), "fsync": ("on", "off"), "settings": SETTINGS},
         not_in_all={"membership": "it needs reconfigEnabled, which is not the default; ask for it by name"},
     )

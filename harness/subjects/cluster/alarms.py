@@ -17,6 +17,7 @@ from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.server_ends import STOPPING, End
 from kingslayer.harness.subjects.cluster.stacks import place_of
+from kingslayer.harness.subjects.cluster.tracebacks import bugs_in
 from kingslayer.history.effects import Effect
 
 LINE_CHARS_MAX: Final = 500
@@ -24,8 +25,10 @@ LAST_LINES: Final = 5
 FAILED_ASSERTION: Final = "failed assertion"
 DATA_RACE: Final = "data race"
 
-_JAVA_BUGS: Final = r"NullPointer|IllegalState|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification"
-_PYTHON_BUGS: Final = "Attribute|Type|Key|Index|Name|UnboundLocal|ZeroDivision"
+_JAVA_BUGS: Final = (
+    r"NullPointer|IllegalState|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification|NoSuchElement|"
+    "NegativeArraySize|IllegalMonitorState|ArrayStore|EmptyStack"
+)
 
 DEFAULTS: Final = {
     "panic": (
@@ -33,7 +36,7 @@ DEFAULTS: Final = {
         r"\nfatal error: ",
         r": panic serving ",  # Go's HTTP server survives the panic of a handler
         r"panicked at \S+\.rs:\d+:\d+(:\r?\n.*)?",  # Rust; the message is in the next line
-        r"panicked at '.*(\n.*){0,3}?', \S+\.rs:\d+",  # Rust before 1.73
+        r"panicked at '.*(\n.*){0,3}?'[,:] \S+\.rs:\d+",  # Rust before 1.73, and the crate log-panics
         r"\nfatal runtime error: ",
         r"\nterminate called (after throwing .*(\n +what\(\).*)?|without an active exception)",  # C++
         r"terminating (due to|with) uncaught exception",
@@ -42,7 +45,6 @@ DEFAULTS: Final = {
         r"\n# A fatal error has been detected by the Java Runtime Environment",
         rf'Exception in thread ".*" java\.\w+\.(({_JAVA_BUGS})Exception|StackOverflowError)',
         r"\nFatal Python error: ",
-        rf"\nException in thread .*:\r?\nTraceback .*(\n .*)+\n({_PYTHON_BUGS})Error\b",
     ),
     FAILED_ASSERTION: (
         r": Assertion [`'].*' failed",  # glibc and libstdc++
@@ -50,20 +52,26 @@ DEFAULTS: Final = {
         r"\] Check failed: ",  # glog and Abseil
         r"=== ASSERTION FAILED ===(\n.*)?",  # Redis and its forks
         r"java\.lang\.AssertionError(:|\r?\n)",
-        r"\nAssertionError\b",  # Python
     ),
     "sanitizer report": (
         r"==(ERROR|WARNING): \w+Sanitizer: (?!failed to|ASan|data race)",
         r"WARNING: ThreadSanitizer: (?!data race)",
-        r"\.\w+:\d+:\d+: runtime error: ",  # UndefinedBehaviorSanitizer
+        r": runtime error: ",  # UndefinedBehaviorSanitizer
     ),
     DATA_RACE: (r"\nWARNING: DATA RACE", r"WARNING: ThreadSanitizer: data race"),
 }
 """By the kind of the anomaly. Each begins with a literal, which makes the search fast; so a newline stands for `^`."""
 
+_PRECEDED_BY: Final = {
+    r"\] Check failed: ": re.compile(rb"\.(cc|cpp|cxx|c|cu|h|hh|hpp|inc|inl|mm):\d+\)?\Z"),
+    r": runtime error: ": re.compile(rb"(?<![\w.+-])(?![\w.+-]*\.go:)[A-Za-z_][\w.+-]*(?<!T\d\d):\d+:\d+\Z"),
+}
+"""Ordinary lines have these words, too. An alarm has a place in the source before them."""
+
 SHORTAGE: Final = re.compile(
     "no space left|quota exceeded|read-only file ?system|input/output error|too many open files|"
-    "cannot allocate memory|out.?of.?memory|MemoryError|bad_alloc|newosproc|address (already )?in use|E?ADDR_?INUSE",
+    r"cannot allocate memory|(?<![\w+-])(out.?of.?memory(Error)?|MemoryError)(?![\w=-])|"
+    "bad_alloc|newosproc|address (already )?in use|E?ADDR_?INUSE",
     re.IGNORECASE,
 )
 """Errors of the machine. The last ones mean that another socket had the port when the server started."""
@@ -125,7 +133,7 @@ class Alarms:
     def find(self, log: bytes) -> list[Alarm]:
         """Return the alarms of a log in their order, at most one for each line."""
         found = {alarm.at: alarm for alarm in self._by_default(log)} | {alarm.at: alarm for alarm in self._by_own(log)}
-        return [found[at]._replace(place=place_of(log, at)) for at in sorted(found)]
+        return [found[at]._replace(place=found[at].place or place_of(log, at)) for at in sorted(found)]
 
     def explain(self, end: ServerEnd, time_ns: int) -> End:
         """Return the end of a server at this time of the run, with all that its output and its system say about it."""
@@ -149,9 +157,17 @@ class Alarms:
         for name, patterns in DEFAULTS.items():
             for match in (match for pattern in patterns for match in re.finditer(pattern.encode(), text)):
                 begin, end = text.rfind(b"\n", 0, match.start() + 1), text.find(b"\n", match.end() - 1)
+                before = _PRECEDED_BY.get(match.re.pattern.decode())
+                if before and not before.search(text, max(begin, match.start() - LINE_CHARS_MAX), match.start()):
+                    continue
                 message = text[begin + 1 : end].decode(errors="replace")
                 unless = () if name == DATA_RACE else STOPPING  # no fault makes a race
                 yield Alarm(name, _short(message), begin, unless, shortage(message), self.excuses(message))
+        for bug in bugs_in(text):
+            name, message = FAILED_ASSERTION if bug.is_assertion else "panic", bug.text.decode(errors="replace")
+            yield Alarm(
+                name, _short(message), bug.at, STOPPING, shortage(_short(message)), self.excuses(message), bug.place
+            )
 
     def _by_own(self, log: bytes) -> Iterator[Alarm]:
         at = 0

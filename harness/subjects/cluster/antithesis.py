@@ -7,21 +7,23 @@ https://antithesis.com/docs/using_antithesis/sdk/fallback/
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.nodes import ASSERTIONS, assertions_file, assertions_offset
+from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.checkers.every_run.server_ends import STOPPING
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.alarms import FAILED_ASSERTION, LINE_CHARS_MAX, Alarm, Alarms, shortage
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.history.op import LOG
+from kingslayer.history.op import LOG, SEARCHED
 
 
 class _Location(msgspec.Struct):
@@ -59,17 +61,27 @@ class Assertion(msgspec.Struct):
 
 
 class _Line(msgspec.Struct):
-    antithesis_assert: Assertion
+    antithesis_assert: Assertion | None = None
 
 
-def _assertions(outputs: Mapping[int, bytes]) -> Iterator[tuple[int, Assertion]]:
-    """Yield the assertions in the output of each start, with their offsets. It has other lines, too, and cut ones."""
+def _assertions(outputs: Mapping[int, bytes], searched: Searched) -> Iterator[tuple[int, Assertion]]:
+    """Yield the assertions in the output of each start, with their offsets, and count the lines that are malformed."""
     for start, output in outputs.items():
         offset = assertions_offset(start, 0)
         for line in output.splitlines(keepends=True):
-            with suppress(ValueError, RecursionError):
-                yield offset, msgspec.json.decode(line, type=_Line).antithesis_assert
+            try:
+                if assertion := _decode(line):
+                    yield offset, assertion
+            except (ValueError, RecursionError):
+                searched.unreadable += line.endswith(b"\n")
+                searched.cut_off += not line.endswith(b"\n")  # a kill came while it was written
             offset += len(line)
+
+
+def _decode(line: bytes) -> Assertion | None:
+    """Return the assertion in a line, if it has one. The SDK for C++ writes raw bytes, and a bare `nan` or `inf`."""
+    text = re.sub(r"([:,\[]\s*)-?(?:nan|inf)(?=\s*[,}\]])", r"\1null", line.decode(errors="replace")).strip("\0 \r\n")
+    return msgspec.convert(json.loads(text or "{}", strict=False), _Line).antithesis_assert
 
 
 async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder, recorder: Recorder) -> None:
@@ -84,16 +96,23 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
     alarms = Alarms(cluster.system)
     seen: list[Assertion] = []
     for name, node in cluster.nodes.items():
-        outputs = {}
-        with suppress(HarnessError):  # record_ends records that a machine is gone
+        outputs, failure = {}, ""
+        try:
             for start in range(earlier[name] + 1, node.starts + 1):
                 outputs[start] = await node.read(assertions_file(start))
+        except HarnessError as error:
+            failure = error.message
         if stored := b"".join(output.rstrip() + b"\n" for output in outputs.values() if output):
             folder.write(f"{files.NODES}/{name}/{ASSERTIONS}", stored[-files.LOG_BYTES :])
-        for at, each in _assertions(outputs):
+        searched = Searched(len(stored))
+        for at, each in _assertions(outputs, searched):
             if each.has_failed and not alarms.excuses(f"{each.message}\n{each.describe()}"):
                 alarm = Alarm(FAILED_ASSERTION, each.describe(), at, STOPPING, shortage(each.describe()), False)
                 recorder.record(f"{LOG}:{name}", "ok", LOG, name, each.message, alarm.value(ASSERTIONS))
             seen.append(each)
+        if failure:
+            recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, ASSERTIONS, None, error=failure)
+        elif stored:
+            recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, ASSERTIONS, msgspec.to_builtins(searched))
     if unmet := {each.message for each in seen if each.must_hit} - {each.message for each in seen if each.is_met}:
         recorder.record(LOG, "info", LOG, None, None, sorted(unmet))

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from kingslayer.api.capabilities import PreparesReplacement
+from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets
 from kingslayer.api.errors import (
     ClusterError,
     ContractError,
@@ -109,7 +109,7 @@ class Cluster:
         self.nodes = {node.name: node for node in nodes}
         self.parts = parts
 
-    async def boot(self, *, replaces_nodes: bool = False) -> None:
+    async def boot(self, *, replaces_nodes: bool = False, facets: Collection[str] = ()) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
 
         Before runs with power failures, everything is flushed to the disks. Otherwise a failure could take the
@@ -117,6 +117,7 @@ class Cluster:
 
         Args:
             replaces_nodes: whether faults will do that. See PreparesReplacement.
+            facets: that the run uses. See ProbesFacets.
 
         Raises:
             ClusterError: the system does not serve in time.
@@ -125,6 +126,8 @@ class Cluster:
         self._first_digests, self.only_leader_is_ready = {}, False
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes
+        if isinstance(self.system, ProbesFacets):
+            self.system.probed_facets = facets
         await asyncio.gather(*(node.wipe() for node in self.nodes.values()))
         try:
             await call(self.system, "boot", list(self.nodes.values()))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import secrets
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
-from kingslayer.options.config import OPTIONS, RunConfig
+from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
 from kingslayer.options.option import read_values
 
 FAULTS_MIN: Final = 2
@@ -44,6 +44,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     """
     name, version = split_system(system)
     config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
+    config = replace(config, adapts=left_open(values))
     if config.exact:
         config = replace(config, **{key: value for key, value in EXACT.items() if key not in values})
     if "seed" not in values:
@@ -64,6 +65,11 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         is_dealt = config.nemesis and not has_file and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
         config = replace(config, interval_s=in_turn_s(config) if is_dealt else workloads.interval_s(config.workload))
     return config
+
+
+def left_open(given: Container[str]) -> tuple[str, ...]:
+    """Return the options that a run may fit to its cluster, if the user has given those with these keys."""
+    return tuple(key for key in ADAPTABLE if key not in given)
 
 
 def in_turn_s(config: RunConfig) -> float:

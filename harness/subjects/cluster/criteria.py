@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
 
 from kingslayer import workloads
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.scenario import Reached
-from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.nemesis.scenarios import Facts, scenario_in
 from kingslayer.options.config import RunRecord
+from kingslayer.workloads.workload import traits_of
 
 
 def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> Criteria:
@@ -19,14 +24,22 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
     def checkers() -> Sequence[Checker]:
         chosen = workload or workloads.find(record.config.workload)(record.config.options)
-        return (*chosen.checkers(), *of_every_run(), *_of_scenario(record))
+        progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
+        return (*chosen.checkers(), *of_every_run(record), progress, *_of_scenario(record))
 
     return Criteria(checkers)
 
 
 def _of_scenario(record: RunRecord) -> list[Checker]:
-    try:
-        scenario = None if record.config.schedule else scenario_in(record.config.nemesis)
-    except UsageError:  # a stored run opens whatever has become of its file
+    if record.config.schedule:
         return []
-    return [Reached(scenario.facts, record.schedule)] if scenario else []
+    if record.expected is not None:
+        try:
+            facts = msgspec.convert(record.expected.scenario, Facts | None)
+        except msgspec.ValidationError as error:
+            raise HistoryError(f"the scenario in run.json is damaged: {error}") from None
+        return [Reached(facts, record.schedule)] if facts else []
+    with suppress(UsageError):  # before 0.4.0, a run did not store its scenario
+        if scenario := scenario_in(record.config.nemesis):
+            return [Reached(scenario.facts, record.schedule)]
+    return [Reached(None, record.schedule)] if any(step.episode for step in record.schedule.steps) else []

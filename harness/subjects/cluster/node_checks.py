@@ -1,4 +1,4 @@
-"""What a run asks its nodes when the clients are done: their condition, their data and their logs.
+"""What a run asks its nodes when the clients are done: their condition, their data, and how servers ended.
 
 The answers are events of the history. Checkers and judge decide on them.
 """
@@ -6,12 +6,12 @@ The answers are events of the history. Checkers and judge decide on them.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -25,7 +25,8 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.alarms import Alarms
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.history.op import CONDITION, DIGEST, ENDED, LOG
+from kingslayer.harness.subjects.cluster.recovery import slowdown
+from kingslayer.history.op import CONDITION, DIGEST, ENDED
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.points import summed
 from kingslayer.options.config import Schedule
@@ -39,10 +40,10 @@ LAST_LINE_BYTES: Final = 300
 ROUNDS: Final = 3
 ROUND_S: Final = 0.5
 """Nodes are asked for digests up to ROUNDS times, ROUND_S apart, until all agree: a follower may lag behind."""
+CATCH_UP_S: Final = 10.0
+"""They are asked for this long while one that serves has not reached the state of the others."""
 
 SPARED_MAX: Final = 3
-LINES_MAX: Final = 20
-"""This many alarms of a log are recorded: the first ones and the last ones, because a fault may excuse a series."""
 
 Condition = Mapping[str, Sequence[str]]
 """The state of a node that faults change, by part (rules, mounts, limits, …): one text for each item."""
@@ -92,19 +93,24 @@ def differences(before: Condition, after: Condition) -> list[str]:
     return [*found[:DIFFERENCES_MAX], f"and {more} more"] if more > 0 else found
 
 
-async def compare_data(cluster: Cluster, recorder: Recorder) -> None:
-    """Record a digest of every node's data, if the system has digests."""
+async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[str] = ()) -> None:
+    """Record a digest of every node's data, if the system has digests. Nobody waits for the `late` nodes."""
     if not cluster.has_digest:
         return
-    for turn in range(ROUNDS):
-        if turn:
-            await asyncio.sleep(ROUND_S)
-        found: list[NodeDigest | None] = []
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + (0 if cluster.info.sparse_digests else CATCH_UP_S * slowdown())
+    for turn in itertools.count(1):
+        found: dict[str, NodeDigest | None] = {}
         for name in cluster.names:
-            at = next((digest.at for digest in found if digest is not None), None)
-            found.append(await _digest(cluster, name, at, recorder))
-        if None not in found and found.count(found[0]) == len(found):
+            at = next((digest.at for digest in found.values() if digest is not None), None)
+            found[name] = await _digest(cluster, name, at, recorder)
+        first, *others = [digest for name, digest in found.items() if digest or name not in late] or [None]
+        if first and all(digest == first for digest in others):
             return
+        is_level = first and all(digest and digest.at == first.at for digest in others)
+        if turn >= ROUNDS and (is_level or loop.time() >= end_s):
+            return
+        await asyncio.sleep(ROUND_S)
 
 
 async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -> NodeDigest | None:
@@ -193,36 +199,3 @@ async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
                 warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {last}" if last else ""))
         except HarnessError as error:  # such as a machine that cannot run this server
             warn(f"the machine of {node.name} failed: {error.message}")
-
-
-async def fetch_logs(
-    cluster: Cluster, folder: RunFolder, recorder: Recorder | None, warn: Callable[[str], None]
-) -> None:
-    """Store every node's logs, and record the alarms in them.
-
-    Args:
-        cluster: whose logs.
-        folder: where they are stored.
-        recorder: where matching lines are recorded; None if there is no history.
-        warn: told about a log that cannot be read.
-
-    Raises:
-        ContractError: a pattern is not a regular expression.
-    """
-    system = cluster.system
-    alarms = Alarms(system)
-    for node in cluster.nodes.values():
-        for log in system.logs:
-            try:
-                start = max(0, await node.size(log) - files.LOG_BYTES)
-                data = await node.read(log, offset=start)
-                folder.write(f"{files.NODES}/{node.name}/{Path(log).name}", data)
-            except HarnessError as error:
-                warn(f"cannot fetch {log} of {node.name}: {error}")
-                continue
-            if recorder is None:
-                continue
-            found = [alarm for alarm in alarms.find(data) if not alarm.is_excused]
-            del found[LINES_MAX // 2 : max(LINES_MAX // 2, len(found) - LINES_MAX // 2)]
-            for alarm in found:
-                recorder.record(f"{LOG}:{node.name}", "ok", LOG, node.name, None, alarm.value(log, start))

@@ -19,6 +19,7 @@ from kingslayer.api.errors import Definite, HarnessError, NotLeader, OpError, de
 from kingslayer.api.protocols import Client, Node
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.agent_connection import AgentGone
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.routes import Routes
@@ -26,6 +27,7 @@ from kingslayer.harness.signals.hooks import TookTooLong, is_users, limited
 from kingslayer.harness.subjects.cluster.alarms import last_lines
 from kingslayer.harness.subjects.cluster.cluster import NOT_READY, Cluster
 from kingslayer.history.op import READY, Call
+from kingslayer.options.config import RunConfig
 from kingslayer.platforms import load_average
 
 T = TypeVar("T")
@@ -63,6 +65,16 @@ def load() -> float:
     if isinstance(asyncio.get_running_loop(), SimulatedLoop):
         return 0.0  # virtual time does not feel them, and a seed must replay on any machine
     return load_average() / (os.cpu_count() or 1)
+
+
+def slowdown() -> float:
+    """Return how many times as long as usual to wait, because the machine is overloaded."""
+    return min(LONGER_MAX, max(1.0, load() / TASKS_MAX))
+
+
+def is_virtual(config: RunConfig) -> bool:
+    """Return whether the time of this run is virtual. Then it does not depend on the machine, and nothing adapts."""
+    return config.exact or backend_name(config.backend) == SIMULATED
 
 
 async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]) -> None:

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
+from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
+from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
@@ -141,13 +143,16 @@ class Reached:
     Why it is sound: it never accuses; it only withholds the verdict valid.
     """
 
-    facts: Facts
+    facts: Facts | None
     schedule: Schedule
     name: str = "scenario"
 
     def check(self, history: History) -> Verdict:
         """Return valid if an episode was complete, and else unknown."""
-        episodes = defaultdict(list)
+        if self.facts is None:
+            why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
+            return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
+        episodes, played = defaultdict(list), 0
         windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
         for step in self.schedule.steps:
             episodes[step.episode].append(windows.get(step.fault))
@@ -156,7 +161,9 @@ class Reached:
             if len(came := [each for each in faults if each]) == len(faults):
                 start_ns, end_ns = min(each.inject_ns for each in came), max(each.end_ns or 0 for each in came)
                 if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= self.facts.new_leaders:
-                    return Verdict(status="valid")
+                    played += 1
+        if played:
+            return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=played)])
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 

@@ -18,7 +18,6 @@ _FRAME: Final = re.compile(
     | panicked\ at\ (?:'(?:.|\n)*?',\ )?(?P<rust>\S+\.rs):\d+""",
     re.MULTILINE | re.VERBOSE,
 )
-_PYTHON_FRAME: Final = re.compile(r'^ +File "(?:.*/)?(.+)", line \d+,? in (\S+)', re.MULTILINE)
 _MESSENGER: Final = re.compile(
     r"(runtime|sync|log|java|jdk|sun|net/http)[./]|go\.uber\.org/zap|__|.*\.([Pp]anic|Fatal|[Mm]ust|[Aa]ssert)\w*$"
 )
@@ -31,21 +30,9 @@ def place_of(log: bytes, at: int) -> str:
     It has no number of a line, so it is the same in another build.
     """
     after = log[at : at + TRACE_BYTES].decode(errors="replace")
-    if after.startswith(("Exception in thread", "AssertionError")) and (place := _in_python(log, at)):
-        return place
     frames = list(_FRAME.finditer(after))
     if not frames or after.count("\n", 0, frames[0].start()) > GAP_LINES:
         return ""
     names = (frame[frame.lastgroup or 0] for frame in frames)
     name = next((name for name in names if not _MESSENGER.match(name)), "")
     return "/".join(name.split("/")[-2 if name.endswith(".rs") else -1 :])
-
-
-def _in_python(log: bytes, at: int) -> str:
-    """Python prints the innermost function last, and the exception after it."""
-    if log.startswith(b"AssertionError", at):
-        trace = re.search(rb"(?:\n .*)+\n\Z", log[max(0, at - TRACE_BYTES) : at])
-    else:
-        trace = re.match(rb".*\nTraceback .*(?:\n .*)+", log[at : at + TRACE_BYTES])
-    frames = _PYTHON_FRAME.findall(trace[0].decode(errors="replace")) if trace else []
-    return ":".join(frames[-1]) if frames else ""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer import nemesis
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
@@ -16,33 +18,38 @@ from kingslayer.checkers.every_run.recovery import BOUND_S
 from kingslayer.generator import Generator, clients
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.runner import Job, Run, Started, Subject, paced
+from kingslayer.harness.run.runner import Job, Run, Started, Subject
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
-from kingslayer.harness.subjects.cluster import aftermath, antithesis, data_folders, node_checks, recovery
+from kingslayer.harness.subjects.cluster import aftermath, antithesis, data_folders, logs, node_checks, recovery
 from kingslayer.harness.subjects.cluster.alarms import Alarms
+from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.checked_facets import DescribedClient
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.harness.subjects.cluster.pace import Pace
 from kingslayer.harness.subjects.cluster.scenario import timed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, STATUS
 from kingslayer.history.verdict import Summary
-from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_servers
-from kingslayer.options.config import RunConfig, RunRecord, Schedule
+from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
-from kingslayer.workloads.workload import stuck_after_s
+from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.workload import stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
 RECOVER_S: Final = BOUND_S + 1.0
 """How long nodes may take to serve again, besides the length of the longest fault. The checker needs BOUND_S."""
 FINAL_S: Final = 15.0
+DENSE_S: Final = 2.0
+"""With a shorter --interval, faults are meant to hit a cluster that still recovers, so only the first one waits."""
 CLIENT_PROCESSES: Final = 4
 """This many there are if a fault needs them and the user has not asked for any."""
 
@@ -73,6 +80,10 @@ class ClusterSubject(Subject):
         if played := scenario_in(self.config.nemesis):  # also with a stored schedule, so that a replay is exact
             self.config, self.schedule, failover_s = await unless(run.stop, timed(self.config, played.facts, cluster))
             run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
+        elif self.schedule.steps and _is_dealt_calmly(self.config):
+            self.schedule = replace(self.schedule, waits=True)
+        if recovery.is_virtual(self.config):
+            self.config = replace(self.config, adapts=())
         await check_servers(self.schedule, cluster)
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self._watcher = nemesis.MomentWatcher(cluster.nodes, system.logs)
@@ -84,7 +95,8 @@ class ClusterSubject(Subject):
         needs_relays = any(nemesis.FAMILIES[step.kind].needs_relays for step in self.schedule.steps)
         async with cluster.relayed() if needs_relays else nullcontext():
             try:
-                yield Started({node.name: node.ip for node in cluster.nodes.values()}, self._faults, versions, settings)
+                addresses = {node.name: node.ip for node in cluster.nodes.values()}
+                yield Started(addresses, self._faults, versions, settings, self._expected(played))
             finally:
                 with run.stop.on_error():
                     await cluster.end_clients()
@@ -95,17 +107,35 @@ class ClusterSubject(Subject):
             await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
             await run.briefly(node_checks.record_ends(cluster, run.recorder))
             await run.briefly(node_checks.record_stalls(cluster, run.recorder))
-            await run.briefly(node_checks.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn))
+            sizes = self._faults.log_sizes if self._faults else ()
+            await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
             await run.briefly(antithesis.record(cluster, starts, run.folder, run.recorder))
+
+    def _expected(self, played: Scenario | None) -> Expected:
+        return Expected(
+            logs=tuple(self._cluster.system.logs),
+            statuses=self._cluster.has_status,
+            digests=self._cluster.has_digest,
+            sparse_digests=self._cluster.info.sparse_digests,
+            canary=self._canary() is not None,
+            why_no_canary=traits_of(self._workload).why_no_canary,
+            scenario=msgspec.to_builtins(played.facts) if played else None,
+        )
+
+    def _may_have(self, effect: Effect) -> bool:
+        return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)
+
+    def _canary(self) -> Canary | None:
+        return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
 
     async def _boot(self, run: Run) -> None:
         config, folder, warn = self.config, run.folder, run.observer.warn
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
-        effects = {effect for step in self.schedule.steps for effect in nemesis.FAMILIES[step.kind].effects}
+        replaces_nodes = self._may_have(Effect.REPLACES_NODE)
         try:
-            await unless(run.stop, self._cluster.boot(replaces_nodes=Effect.REPLACES_NODE in effects))
+            await unless(run.stop, self._cluster.boot(replaces_nodes=replaces_nodes, facets=self._workload.facets))
         except (ClusterError, ContractError):
-            await node_checks.fetch_logs(self._cluster, folder, None, warn)
+            await logs.fetch_logs(self._cluster, folder, None, warn)
             await node_checks.tell_ends(self._cluster, warn)
             warn(f"the boot failed; the logs of the nodes are in {folder.path / NODES}")
             await self._cluster.check_programs()
@@ -145,9 +175,32 @@ class ClusterSubject(Subject):
         client = self._workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
         return DescribedClient(client) if self._cluster.info.is_described else client
 
+    async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
+        """Wait until the clients have started, and return the job that paces the run."""
+        cluster, config, canaries = self._cluster, self.config, None
+        if kind := self._canary():
+            facet = partial(cluster.facet, config.facet(kind.facet), options=config.options)
+            ends_s = (step.stop_s for step in self.schedule.steps if step.episode <= 1)
+            faults_s = config.interval_s if self.schedule.waits else max(ends_s, default=0)
+            canaries = Canaries(kind, facet, cluster.names, run.recorder, faults_s)
+        self._pace = Pace(run, cluster, config, self._workload, self.schedule, canaries)
+        self.gates = self._pace.gates
+        if not recovery.is_virtual(config):
+            with suppress(Interrupted):
+                await unless(run.stop, drive.connect())
+        return [self._pace.lead(drive, partial(self._keep_load, run))]
+
+    def _keep_load(self, run: Run, fitted: RunConfig) -> None:
+        """Store the load that the baseline has chosen, so that the replay line has it."""
+        if fitted != self.config:
+            load = f"--concurrency {fitted.concurrency} --rate {fitted.rate:g} --op-timeout {fitted.op_timeout_s:g}"
+            run.observer.phase(f"the cluster is slow here, so the run goes on with {load}")
+        self.config = fitted
+        run.update_record()
+
     def generator(self, run: Run) -> Generator:
         """Return the operations of the workload."""
-        return paced(self.config, self._workload.generator())
+        return self._pace.clients()
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
@@ -177,12 +230,16 @@ class ClusterSubject(Subject):
         patience_s = RECOVER_S + (0.0 if faults is None else faults.longest_s)
         healed = faults is None or not faults.active()
         late = await unless(run.stop, recovery.recover(cluster, recorder, patience_s, healed, run.observer.phase))
+        await unless(run.stop, self._pace.read_back())
+        timeout_s = self._pace.begin_last_phase(drive)
         final = drive.last_phase(self._workload.final(), FINAL_S, stuck_after_s(self._workload))
-        recorder.record(RUN, "invoke", FINAL, None, None, {"late": late, "nodes": len(cluster.names)})
+        recorder.record(
+            RUN, "invoke", FINAL, None, None, {"late": late, "nodes": len(cluster.names), "timeout_s": timeout_s}
+        )
         await drive.run(final if faults is None else clients(final), run.random, run.stop)
         if not run.stop.is_set():
-            recorder.record(RUN, "ok", FINAL, None, None, None)
-            await node_checks.compare_data(cluster, recorder)
+            recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if final.cut_off else None)
+            await unless(run.stop, node_checks.compare_data(cluster, recorder, late))
             if faults is not None and healed and not late:
                 await unless(run.stop, aftermath.watch(cluster, recorder))
                 tell = run.observer.phase
@@ -205,3 +262,8 @@ class ClusterSubject(Subject):
     async def keep_evidence(self, run: Run) -> None:
         """Store the data folders of the nodes."""
         await data_folders.keep(self._cluster, run.folder, run.observer.warn)
+
+
+def _is_dealt_calmly(config: RunConfig) -> bool:
+    """Return whether the seed has planned the faults, with time for the cluster to recover between them."""
+    return not config.schedule and nemesis.FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S

@@ -5,7 +5,7 @@ What needs a capability does not work with other systems: a checker has nothing 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -191,6 +191,17 @@ class KnowsNodes(Protocol):
     """The clients of this system need all nodes. In a client process, where nothing boots, the harness sets them."""
 
     nodes: Sequence[Any]
+
+
+@runtime_checkable
+class ProbesFacets(Protocol):
+    """A system whose boot tries out its facets. Facets may share their keys, so a probe could show up in another one.
+
+    Attributes:
+        probed_facets: the harness sets it to the facets of the run, before the boot. Empty stands for all.
+    """
+
+    probed_facets: Collection[str]
 
 
 @runtime_checkable

@@ -167,13 +167,16 @@ class Node(BasicNode, Parts, Protocol):
             Its exit code, and its output and errors in one text.
         """
 
-    async def read(self, path: str, *, offset: int = 0, tail_bytes: int | None = None) -> bytes:
+    async def read(
+        self, path: str, *, offset: int = 0, tail_bytes: int | None = None, size: int | None = None
+    ) -> bytes:
         """Return the content of a file on the node. Empty if there is no such file.
 
         Args:
             path: of the file, relative to the node's folder.
             offset: the position from which to read.
             tail_bytes: read only the last bytes, this many.
+            size: read at most this many bytes from the offset.
         """
 
     async def size(self, path: str) -> int:

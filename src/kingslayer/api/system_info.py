@@ -31,6 +31,7 @@ class SystemInfo:
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
         detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
             the suite damage it.
+        sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
         bug_facets: for each of these bugs, the facets through which it can show. By default all can.
@@ -62,6 +63,7 @@ class SystemInfo:
     clients_ask_all: bool = False
     has_programs: bool = True
     is_described: bool = False
+    sparse_digests: bool = False
 
     def check(self) -> None:
         """Raise ContractError if a value that hunts use is wrong."""
@@ -77,7 +79,9 @@ class SystemInfo:
             )
 
 
-_FIELDS: Final = tuple(each.name for each in fields(SystemInfo) if each.name not in ("small", "detects_damage"))
+_FIELDS: Final = tuple(
+    each.name for each in fields(SystemInfo) if each.name not in ("small", "detects_damage", "sparse_digests")
+)
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 
 

@@ -21,6 +21,7 @@ class Cause(StrEnum):
         FAULT_UNVERIFIED: a fault or its heal had no measurable effect.
         NOT_RECOVERED: no node served after the last heal, so the data could not be read.
         INTERRUPTED: a signal ended the run or its check.
+        TOO_SLOW: the run waited for progress as long as it may, on a machine that was overloaded or slow.
         FAULT_MISSED: faults were planned, but each of them missed its moment or its failpoint.
         TOO_FEW_OPERATIONS: too few operations succeeded to count as evidence.
         UNDECIDED: a checker reached its limit, or the history allows both a right and a wrong explanation.
@@ -35,6 +36,7 @@ class Cause(StrEnum):
     FAULT_UNVERIFIED = "fault-unverified"
     NOT_RECOVERED = "not-recovered"
     INTERRUPTED = "interrupted"
+    TOO_SLOW = "machine-too-slow"
     FAULT_MISSED = "fault-missed"
     TOO_FEW_OPERATIONS = "too-few-operations"
     UNDECIDED = "undecided"

@@ -76,6 +76,11 @@ class FaultWindow:
         effects = effects_by_name(self.kind) if self.effects is None else self.effects
         return effect in effects and not is_ruled_out(effect, self.kind, self.params)
 
+    @property
+    def is_stuck_change(self) -> bool:
+        """Whether it is a change of members that did not finish. The other nodes are then still a healthy majority."""
+        return not self.verified and self.has(Effect.REPLACES_NODE) and not self.has(Effect.DAMAGES_DATA)
+
     def links(self, name: str) -> dict[str, frozenset[str]]:
         """Return for each node the nodes from which it hears nothing ("unheard"), or hears badly ("links")."""
         told = self.params.get(name)
@@ -429,7 +434,8 @@ def _healed(known: FaultWindow, op: Op) -> FaultWindow:
     gone = op.type == "ok"
     verified = gone and known.active_ns is not None
     effects = _effects(op, known.possible) if verified else known.possible
-    return replace(known, end_ns=op.time, verified=verified, gone=gone, error=known.error or op.error, effects=effects)
+    error = None if verified else known.error or op.error  # a heal may succeed at the second attempt
+    return replace(known, end_ns=op.time, verified=verified, gone=gone, error=error, effects=effects)
 
 
 def _effects(op: Op, otherwise: frozenset[str] | None) -> frozenset[str] | None:

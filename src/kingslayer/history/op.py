@@ -33,6 +33,17 @@ RUN = "run"
 FINAL = "final"
 """`f` of the last phase, after all faults are healed. The invocation names the nodes that do not serve; ok ends it."""
 
+WAIT = "wait"
+"""`f` of the event that says that the run has waited in vain for the cluster to make progress."""
+
+CANARY = "canary"
+"""`f` of the events about state that is stored before a fault and read back after it. Their process is
+`canary:<node>`."""
+
+SEARCHED = "searched"
+"""`f` of the events that say that a whole log, their key, was searched for alarms; with the type `info`, why it was
+not. Their process is `searched:<node>`."""
+
 WORKERS = "workers"
 """`f` of the first event of a run that tests a library. Then the `node` of an operation names the worker."""
 
@@ -100,7 +111,7 @@ FINAL_READ = "final-read"
 """`f` of a read that another tool marked as final: the system had had the time to converge."""
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
-_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE}
+_OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
 
 
 def is_no_client(process: str, f: str) -> bool:
@@ -114,7 +125,7 @@ def is_no_client(process: str, f: str) -> bool:
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
         return f not in OF_CLIENTS
-    return (kind == RUN and f in (WORKERS, FINAL, END)) or (kind in _OF_NODES and f == kind)
+    return (kind == RUN and f in (WORKERS, WAIT, FINAL, END)) or (kind in _OF_NODES and f == kind)
 
 
 _PLAIN = {int, str, type(None)}

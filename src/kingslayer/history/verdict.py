@@ -8,9 +8,9 @@ from typing import Any, Final, Literal
 import msgspec
 
 from kingslayer.history.causes import Cause, Problem, gravest
+from kingslayer.history.checks import Check
+from kingslayer.history.checks import Status as Status
 from kingslayer.history.traffic import Message, Statistics
-
-Status = Literal["valid", "invalid", "unknown"]
 
 
 class Link(msgspec.Struct, frozen=True):
@@ -100,6 +100,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         proved: what holds for every operation when the status is valid, in sentences; empty otherwise.
         reasons: why the status is unknown, and notes on other verdicts.
         cause: why the status is unknown. None stands for Cause.UNDECIDED.
+        checks: what was checked, excused or left out. Without any, the checker is one check of all operations.
     """
 
     status: Status
@@ -108,6 +109,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     proved: tuple[str, ...] = ()
     reasons: tuple[str, ...] = ()
     cause: Cause | None = None
+    checks: tuple[Check, ...] = ()
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -125,6 +127,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         proved=tuple(proved) if statuses == {"valid"} else (),
         reasons=tuple(reason for part in parts for reason in part.reasons),
         cause=gravest(part.cause for part in parts),
+        checks=tuple(check for part in parts for check in part.checks),
     )
 
 
@@ -184,6 +187,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         verdict: valid, invalid or unknown; or "error" if the run cannot be judged and no anomaly was found.
         anomalies: that were found. The other attributes without a description are explained by their types.
+        checks: from which the verdict follows. Empty if it was stored before 0.4.0, or if there was no history.
         cause: why the verdict is unknown or an error; None if it is valid or invalid, or was stored before 0.3.0.
         problems: all reasons why the run cannot be judged. An invalid run may have some, too.
         error: the messages of `problems` in one line.
@@ -212,6 +216,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     shortfall: tuple[str, ...] = ()
     reasons: tuple[str, ...] = ()
     interrupted: bool = False
+    checks: tuple[Check, ...] = ()
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
 
@@ -226,6 +231,11 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         shortfall = tuple(each.message for each in found if each.cause is Cause.TOO_FEW_OPERATIONS)
         error = "; ".join(each.message for each in found) or None
         return msgspec.structs.replace(self, problems=found, error=error, shortfall=shortfall)
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether a checker crashed, even if another one found an anomaly."""
+        return Cause.CHECKER_CRASHED in (self.cause, *(check.cause for check in self.checks))
 
     @property
     def exit_code(self) -> int:

@@ -21,6 +21,7 @@ T = TypeVar("T")
 CLUSTER: Final = "cluster"
 DESCRIPTION: Final = "kingslayer.toml"
 """The file in the current folder that describes the system, if none is named."""
+ADAPTABLE: Final = ("time_limit", "concurrency", "rate", "op_timeout")
 
 
 class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,6 +37,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         subject_options: the values of the options that another subject than a cluster declares.
         replay: the command line of a run of such a subject.
         burst_s: the clients start the operations of each period of this length together; see generator.stagger.
+        adapts: the keys among ADAPTABLE that the user has left open. The run fits their values to the cluster.
     """
 
     system: str
@@ -199,6 +201,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     subject_options: dict[str, Any] = {}
     replay: str = ""
     burst_s: float = 0.0
+    adapts: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Refuse times and rates that are negative or without end. Split faults that are given as one text.
@@ -310,9 +313,35 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Schedule(msgspec.Struct, frozen=True):
-    """All faults of a run. It is stored as schedule.json, and `--schedule` replays it."""
+    """All faults of a run. It is stored as schedule.json, and `--schedule` replays it.
+
+    Attributes:
+        waits: in the run of a cluster, each fault waits until the cluster has recovered from the one before.
+    """
 
     steps: tuple[Step, ...] = ()
+    waits: bool | msgspec.UnsetType = msgspec.UNSET
+
+
+class Expected(msgspec.Struct, frozen=True, kw_only=True):
+    """The evidence that the history of a cluster must have. It is stored before the run, so that a gap shows.
+
+    Attributes:
+        logs: the logs of each node, which are searched for alarms.
+        statuses, digests: whether the nodes can report those.
+        sparse_digests: as in SystemInfo.
+        canary: whether state is stored before restarts, and read back.
+        why_no_canary: the reason, if the workload needs that and cannot have it.
+        scenario: the table [scenario] of the run's scenario, if it has one.
+    """
+
+    logs: tuple[str, ...] = ()
+    statuses: bool = False
+    digests: bool = False
+    sparse_digests: bool = False
+    canary: bool = False
+    why_no_canary: str = ""
+    scenario: dict[str, Any] | None = None
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -328,6 +357,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         settings: of the servers, as far as they were drawn from the seed; or the options of another subject.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
+        expected: None unless it is the run of a cluster, from 0.4.0 on.
     """
 
     subject: str = ""
@@ -340,6 +370,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, Any] = {}
     schedule: Schedule = Schedule()
     epoch_ns: int = 0
+    expected: Expected | None = None
 
     def __post_init__(self) -> None:
         """Complete the configuration of an earlier release. Before 0.3.0 it names no subject; in 0.1.0 nothing does."""

@@ -60,7 +60,6 @@ class Model:
         self.sizes = dict.fromkeys(NODES, 0)
         self.active: dict[int, tuple[list[str], str]] = {}
         self.excusing: dict[int, tuple[list[str], str]] = {}  # until a heal restarts the servers
-        self.damaged: set[str] = set()
         self.faults = 0
         self.alarms: dict[tuple[str, str, str], str] = {}  # the first line, by node, pattern and place
         self.crashes: dict[str, int] = {}  # the time of the first one, by node
@@ -68,7 +67,6 @@ class Model:
     def inject(self, hit: list[str], effect: str) -> None:
         self.faults += 1
         self.active[self.faults] = self.excusing[self.faults] = hit, effect
-        self.damaged |= {*hit} if effect == DAMAGE else set()
         for node in hit:
             self.servers[node].met.add(effect)
         inject, _ = fault("some", self.now, self.now, hit, self.faults)
@@ -89,7 +87,7 @@ class Model:
         text = self.servers[node].alarm = f"alarm at {self.now}"
         self._record(LOG, node, line | {"log": "server.log", "line": text, "at": self.sizes[node]})
         self.sizes[node] += LINE_BYTES
-        if not line["shortage"] and effects_on(node, self.excusing).isdisjoint(line["unless"]):
+        if not line["shortage"] and effects_on(node, self.excusing).isdisjoint([*line["unless"], DAMAGE]):
             self.alarms.setdefault((node, line["pattern"], line["place"]), text)
 
     def end(self, node: str, code: int, is_by_design: bool, blames_machine: bool, follows_alarm: bool) -> None:
@@ -101,7 +99,7 @@ class Model:
         may_stop = not server.met.isdisjoint((*STOPPING, DAMAGE))
         may_exit = code >= 0 and not effects_on(node, self.active).isdisjoint(LETS_EXIT)
         is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or alarm
-        fails_unprovoked = code and not self.faults
+        fails_unprovoked = code and not self.faults and not blames_machine
         if not is_by_design and code != -SIGKILL and (fails_unprovoked or not is_explained):
             self.crashes.setdefault(node, value["time_ns"])
         self._restart(node)
@@ -133,6 +131,6 @@ def test_the_anomalies_are_what_no_fault_explains(run: list[tuple]) -> None:
         ops = (told.events[each.witness[0]] for each in checker.check(told).anomalies)
         return Counter((op.node, op.value[field]) for op in ops)
 
-    alarms = [(node, line) for (node, _, _), line in model.alarms.items() if node not in model.damaged]
+    alarms = [(node, line) for (node, _, _), line in model.alarms.items()]
     assert witnesses(LogPatterns(), "line") == Counter(alarms)
     assert witnesses(ServerEnds(), "time_ns") == Counter(model.crashes.items())

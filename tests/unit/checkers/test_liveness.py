@@ -69,9 +69,12 @@ def test_what_else_happened_hides_no_stuck_key() -> None:
         "cut off phase", "a node was late", "not healed", "no completion", "no phase", "stalled",
     ],
 )  # fmt: skip
-def test_keys_that_are_not_stuck(parts: list[Did | list[Did]]) -> None:
-    """A key is not stuck if anything else may explain the failures, or if too few tries were made."""
-    assert check(*parts) == Verdict(status="valid")
+def test_keys_that_are_not_stuck(parts: list[Did | list[Did]], request) -> None:
+    """A key is not stuck if anything else may explain the failures, or if too few tries were made.
+
+    But only a success is evidence that it is live. A history without any phases is not that of a run.
+    """
+    assert check(*parts).status == ("valid" if request.node.callspec.id in ("one success", "no phase") else "unknown")
 
 
 @pytest.mark.parametrize("error", ["KeyError: 'id' at client.py:4", "open raised SystemExit: 0 at client.py:4"])

@@ -51,9 +51,10 @@ def test_divergence(wording) -> None:
     ],
     ids=["equal", "another state", "an earlier answer", "no answer", "JSON's equality", "nothing"],
 )
-def test_valid_digests(events: list[Did]) -> None:
+def test_digests_that_accuse_nobody(events: list[Did], request) -> None:
     """Only the last answer of each node counts, and only answers about the same state are compared."""
-    assert Divergence().check(history(*events)).status == "valid"
+    is_apart = request.node.callspec.id in ("another state", "JSON's equality")
+    assert Divergence().check(history(*events)).status == ("unknown" if is_apart else "valid")
 
 
 def test_lines_of_logs() -> None:

@@ -123,7 +123,7 @@ def test_a_mistake_in_ready_hides_whether_a_node_serves(wording) -> None:
 
 def test_nodes_that_serve() -> None:
     """All is well, and nothing is said."""
-    assert check(SERVED, KILL, look("n2", 5, 6)) == Verdict(status="valid")
+    assert check(SERVED, KILL, look("n2", 5, 6)).status == "valid"
 
 
 def test_a_malformed_event(wording) -> None:

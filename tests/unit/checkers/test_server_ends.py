@@ -87,7 +87,8 @@ def test_an_end_that_the_machine_or_a_stranger_may_have_caused_is_a_remark() -> 
     """A port was taken, a shell passed on a SIGKILL, or the signal that stopped the run reached the server."""
     stopped = [Did(END, kind="info", begin=NO_CALL, end=21, process=RUN)]
     assert kinds(1, PAUSE, shortage="address in use") == kinds(137, PAUSE) == kinds(0, PAUSE, stopped) == []
-    assert kinds(134, PAUSE) == kinds(1, PAUSE, stopped) == kinds(1, shortage="too many open files") == CRASH
+    assert kinds(134, PAUSE) == kinds(1, PAUSE, stopped) == CRASH
+    assert kinds(1, shortage="too many open files") == []
     assert len(ServerEnds().check(history(137, PAUSE, born_ns=0)).reasons) == 1
 
 

@@ -94,7 +94,7 @@ def test_missing_answers_are_valid() -> None:
     silent = status("n1", 0, NEVER, "leader", 3)
     assert verdict(silent, status("n2", 10, 15, "leader", 3)).status == "valid"
     assert verdict(status("n1", 0, 5, "leader", None), status("n2", 10, 15, "leader", None)).status == "valid"
-    assert verdict() == Verdict(status="valid")
+    assert verdict().status == "valid"
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -29,6 +31,7 @@ ALARMS = {
         RUST + "follower log reversion is not allowed",
         "thread 'main' (7) panicked at /src/a.rs:1:2:\nexplicit panic",
         "thread 'main' panicked at 'assertion failed: `(left == right)`\n  left: `1`,\n right: `2`', src/main.rs:2:5",
+        "ERROR thread '<unnamed>' panicked at 'index out of bounds: the len is 0': src/main.rs:3",
         "fatal runtime error: stack overflow",
         "terminate called after throwing an instance of 'std::out_of_range'\n  what():  map::at",
         "*** stack smashing detected ***: terminated",
@@ -49,6 +52,7 @@ ALARMS = {
     ],
     "sanitizer report": [
         "==7==ERROR: AddressSanitizer: heap-use-after-free on address 0x602000000010",
+        "include/c++/12/optional:1003:35: runtime error: member call on null pointer",
         "==7==WARNING: MemorySanitizer: use-of-uninitialized-value",
         "WARNING: ThreadSanitizer: lock-order-inversion (potential deadlock) (pid=7)",
         "log.c:3:14: runtime error: signed integer overflow: 2147483647 + 1 cannot be represented in type 'int'",
@@ -66,6 +70,11 @@ HARMLESS = [
     'Exception in thread "peer-2" java.io.UncheckedIOException: java.net.SocketException: Connection reset',
     "\tat java.lang.AssertionError.<clinit>(AssertionError.java:1)",
     'level=info msg="starting" panic-on-error=false assertions=on sanitizer=none',
+    "2026/01/01 12:00:00 [health] Check failed: dial tcp: connection refused",
+    "[10.0.0.1:7000] Check failed: timeout",
+    "W0102 03:04:05.000006 77 health.go:9] Check failed: connection refused",
+    "2026-01-01T12:00:00: runtime error: the peer is gone",
+    "2026/01/01 12:00:00: runtime error: the peer is gone",
     "ERR script:1: runtime error: nil",
     "  12: core::panicking::panic_fmt",
     "==7==LeakSanitizer has encountered a fatal error.",
@@ -187,3 +196,42 @@ def test_a_wrong_excuse_is_an_error_of_the_system(members: dict, wording) -> Non
     """The error names the member."""
     with wording.raises(ContractError, *members):
         alarms(**members)
+
+
+PYTHON = """
+import asyncio, logging, threading
+def chain(first, last):
+    try: raise first
+    except Exception: raise last
+async def task(*errors): chain(*errors)
+async def group(*errors):
+    async with asyncio.TaskGroup() as tasks: tasks.create_task(task(*errors))
+async def forgotten(*errors): asyncio.create_task(task(*errors)); await asyncio.sleep(0.01)
+def logged(*errors):
+    try: chain(*errors)
+    except Exception: logging.exception("the request failed")
+threading.Thread(target=lambda: {}).start()
+"""
+
+
+@pytest.mark.parametrize(
+    ("code", "kinds"),
+    [
+        ("chain(KeyError, ConnectionError)", []),
+        ("chain(AssertionError('a\\nb'), ConnectionError)", []),
+        ("chain(OSError, TypeError)", ["panic"]),
+        ("logged(OSError, TypeError)", []),
+        ("asyncio.run(group(OSError, AssertionError('went back')))", ["failed assertion"]),
+        ("asyncio.run(group(OSError, KeyError(1)))", ["panic"]),
+        ("asyncio.run(group(AssertionError, OSError))", []),
+        ("asyncio.run(forgotten(OSError, TypeError))", ["panic"]),
+        ("asyncio.run(forgotten(KeyError, OSError))", []),
+    ],
+)
+def test_only_the_last_exception_of_a_real_chain_counts(code, kinds):
+    """It may end a thread, a task, or a group of tasks."""
+    log = subprocess.run([sys.executable, "-I", "-S", "-c", PYTHON.format(code)], capture_output=True).stderr
+    assert b"During handling" in log
+    assert [(alarm.pattern, alarm.place) for alarm in alarms().find(log)] == [
+        (kind, "<string>:chain") for kind in kinds
+    ]

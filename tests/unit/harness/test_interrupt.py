@@ -133,7 +133,7 @@ def test_one_signal_heals_checks_and_stores(tmp_path: Path) -> None:
         child.send_signal(signal.SIGHUP)
         assert child.wait(SOON_S) == 130
     printed = json.loads((tmp_path / "out").read_text())
-    assert printed["verdict"] == "valid"
+    assert (printed["verdict"], printed["cause"]) == ("unknown", "interrupted")
     assert printed["faults"] == [{"kind": "partition", "verified": True}]
     assert gives(printed["reasons"], "stopped early")
     assert "stopping: healing" in (tmp_path / "err").read_text()
@@ -156,7 +156,7 @@ def test_a_signal_while_nodes_are_waited_for(tmp_path: Path) -> None:
     with running(tmp_path, "waiting for every node", "stuck:NeverReady", "--time-limit", "1", "--json") as child:
         child.send_signal(signal.SIGINT)
         assert child.wait(SOON_S / 2) == 130
-    assert json.loads((tmp_path / "out").read_text())["verdict"] == "valid"
+    assert json.loads((tmp_path / "out").read_text())["verdict"] == "unknown"
 
 
 @pytest.mark.parametrize(("system", "until"), [("NeverWrites", "writing"), ("NeverHeals", "active: partition")])

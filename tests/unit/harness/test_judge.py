@@ -135,7 +135,7 @@ def test_a_run_that_had_too_little_to_judge_says_so() -> None:
 def test_a_run_that_was_killed_is_not_blamed_for_the_fault_that_was_on(wording) -> None:
     """In a history without an end, a fault that was still on is a remark."""
     summary = judge(history(faults=[("ok", "")], end=""), [VALID])
-    assert (summary.verdict, summary.error) == ("valid", None)
+    assert (summary.verdict, summary.error) == ("unknown", None)
     wording(summary.reasons, "fault 0", "pause", "active")
     wording(summary.reasons[0])
     assert judge(history(faults=[("info", "ok")], end=""), [VALID]).verdict == "error"
@@ -144,12 +144,12 @@ def test_a_run_that_was_killed_is_not_blamed_for_the_fault_that_was_on(wording) 
 
 
 def test_what_ended_a_run_is_in_its_history(wording) -> None:
-    """A failed run proves nothing, but an anomaly stands. A run that was stopped is judged by what it has."""
+    """A failed run proves nothing, but an anomaly stands. A run that was stopped lacks its final checks."""
     failed = history(end="fail")
     assert (judge(failed, [VALID]).verdict, judge(failed, [VALID]).error) == ("error", "the agent of n1 ended")
     assert judge(failed, [INVALID]).verdict == "invalid"
     stopped = judge(history(end="info"), [VALID])
-    assert stopped.verdict == "valid"
+    assert stopped.verdict == "unknown"
     wording(stopped.reasons)
 
 

@@ -21,13 +21,12 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import LIMITS_S
 from kingslayer.harness.subjects.cluster import node_checks
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.logs import LINES_MAX, fetch_logs
 from kingslayer.harness.subjects.cluster.node_checks import (
     DIFFERENCES_MAX,
-    LINES_MAX,
     ROUNDS,
     compare_data,
     differences,
-    fetch_logs,
 )
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
@@ -128,18 +127,18 @@ def test_nodes_that_agree_are_asked_once(tmp_path: Path) -> None:
     system = Scripted([(7, "aa"), (7, "aa")])
     events = recorded(system, tmp_path)
     assert system.asked == [None, 7]
-    assert [(op.process, op.type, op.value) for op in events if op.type != "invoke"] == [
+    assert [(op.process, op.type, op.value) for op in events if op.type != "invoke" and op.f == "digest"] == [
         ("digest:n1", "ok", {"at": 7, "digest": "aa"}),
         ("digest:n2", "ok", {"at": 7, "digest": "aa"}),
     ]
 
 
 def test_nodes_that_differ_or_do_not_answer_are_asked_again(tmp_path: Path) -> None:
-    """A node that lags behind is asked again, up to ROUNDS times; a node that hangs is not waited for."""
-    system = Scripted([(7, "aa"), OSError("behind"), (7, "aa"), (7, "bb"), None, (8, "aa")])
+    """A node that lags behind is asked again, also after ROUNDS times; a node that hangs is not waited for."""
+    system = Scripted([(7, "aa"), OSError("behind"), (7, "aa"), (7, "bb"), None, (8, "aa"), (8, "aa"), (8, "aa")])
     events = recorded(system, tmp_path)
-    assert len(system.asked) == 2 * ROUNDS
-    assert system.asked[-1] is None
+    assert len(system.asked) == 2 * (ROUNDS + 1)
+    assert system.asked[-3] is None
     answers = [(op.type, op.error) for op in events if op.type != "invoke"]
     assert answers[1] == ("info", "behind")
     assert answers[4][0] == "info"

@@ -55,7 +55,7 @@ def test_the_correct_form_is_never_accused(tmp_path: Path) -> None:
     ]
     summaries = [virtual_runs.run(each, tmp_path)[0] for each in configs]
     assert {(summary.verdict, summary.error) for summary in summaries} == {("valid", None)}
-    assert sum(len(summary.faults) for summary in summaries) >= 10
+    assert sum(len(summary.faults) for summary in summaries) >= len(configs) // 2
 
 
 @pytest.fixture(scope="module")

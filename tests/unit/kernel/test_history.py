@@ -239,7 +239,7 @@ NO_EFFECT, NOT_HEALED = ("inject", "info", "no effect"), ("heal", "info", "still
         ([INJECT, NO_EFFECT], False, False, False, "no effect"),
         ([INJECT, NO_EFFECT, HEAL, HEALED], False, True, False, "no effect"),
         ([INJECT, INJECTED, HEAL, NOT_HEALED], True, True, False, "still on"),
-        ([INJECT, INJECTED, HEAL, NOT_HEALED, HEAL, HEALED], True, True, True, "still on"),
+        ([INJECT, INJECTED, HEAL, NOT_HEALED, HEAL, HEALED], True, True, True, None),
     ],
 )
 def test_faults_are_folded(steps: list[Any], active: bool, ended: bool, verified: bool, error: str | None) -> None:

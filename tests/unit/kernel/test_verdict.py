@@ -73,6 +73,7 @@ def test_the_summary_is_as_the_format_says() -> None:
         "ops": {"invoke": 4, "ok": 2, "fail": 1, "info": 1},
         "faults": [{"kind": "kill", "verified": True}],
         "coverage": [],
+        "checks": [],
         "engine": "",
         "proved": [],
         "seconds": {"parse": 0.0, "check": 0.0},

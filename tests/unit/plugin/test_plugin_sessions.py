@@ -15,8 +15,6 @@ import pytest
 
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 pytest_plugins = ["pytester"]
 
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "-Werror")
@@ -223,7 +221,7 @@ def test_interrupted(pytester: pytest.Pytester) -> None:
         finally:
             process.kill()
     assert process.returncode == pytest.ExitCode.INTERRUPTED
-    assert gives(output, "stopped early", "VALID")
+    assert gives(output, "stopped early", "UNKNOWN")
     assert json.loads((history.parent / "verdict.json").read_text())["verdict"] == "valid"
 
 

@@ -1,0 +1,117 @@
+"""The checker of canaries: state that is stored before a fault, left alone, and read back after the heal."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.words import seconds, show
+from kingslayer.history import checks
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import History
+from kingslayer.history.op import CANARY, Op
+from kingslayer.history.verdict import Verdict
+
+Seen = Literal["stored", "found", "missing", "expired", "unclear"]
+
+
+class Sighting(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of an event `canary`.
+
+    Attributes:
+        what: the kind of state, such as "lock".
+        state: "expired" if it was gone when its time to live may have been over. "unclear" if it is held, but perhaps
+            by an earlier attempt to read it back.
+        ttl_s: its time to live; 0 if it never expires.
+        control_of: the key of a missing canary. This one was left alone for longer than that one, without any fault.
+    """
+
+    what: str
+    state: Seen
+    ttl_s: float = 0.0
+    control_of: str = ""
+
+
+class Durability:
+    """State that the system has acknowledged is still there after its servers have restarted.
+
+    Detects: "lost state": a canary is gone. Clients overwrite values and let locks expire, which can hide such a loss
+    from the checkers of the workload.
+
+    Cannot detect: the loss of other state, such as the last write before a crash; the loss of a lock whose time to live
+    was over before the cluster served again.
+
+    Cost: one pass over the events that are not clients', and one over the canaries for each fault.
+
+    Why it is sound: no client uses the key of a canary. A value counts as missing only after all nodes were asked for
+    seconds, so a stale read is not a loss. A server may shorten a time to live without saying so, or free a lock when
+    its connection closes. So a missing lock counts only if a control lock lasted longer on the healed cluster.
+
+    Args:
+        has_canary: whether the run was to store canaries.
+        why_not: if its workload needs one and cannot have one, the reason.
+    """
+
+    name = "durability"
+
+    def __init__(self, *, has_canary: bool = False, why_not: str = "") -> None:
+        self._has_canary, self._why_not = has_canary, why_not
+
+    def check(self, history: History) -> Verdict:
+        """Find a canary for each fault that restarted servers.
+
+        Raises:
+            HistoryError: an event is not about a canary.
+        """
+        events = [(op, history.value(op, Sighting)) for op in history.non_client_events if op.f == CANARY]
+        stored = {str(op.key): op for op, seen in events if seen.state == "stored"}
+        confirmed = {seen.control_of for _, seen in events if seen.state == "found"}
+        is_cut_short = any(seen.control_of and seen.state == "missing" for _, seen in events)
+        looks = [
+            (stored[str(op.key)], op, seen) for op, seen in events if seen.state != "stored" and str(op.key) in stored
+        ]
+        lost = [
+            _lost(first, last, seen)
+            for first, last, seen in looks
+            if seen.state == "missing" and (not seen.ttl_s or last.key in confirmed)
+        ]
+        restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
+        if restarts and self._why_not:
+            return verdict_of(self.name, lost, checks=[checks.gap(self.name, self._why_not)])
+        if not (restarts and self._has_canary):
+            why = "the run has no canary" if restarts else "no fault restarted a server"
+            return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, why)])
+        survived, has_expired, results = 0, False, []
+        for fault in restarts:
+            end_ns = fault.end_ns or history.events[-1].time
+            states = {
+                seen.state for first, last, seen in looks if first.time <= fault.inject_ns and end_ns <= last.time
+            }
+            why = f"nothing that was stored before fault {fault.fault} ({fault.kind}) could be read back after it"
+            if "found" in states:
+                survived += 1
+            elif "expired" in states or ("missing" in states and is_cut_short):
+                has_expired = True
+            else:
+                is_minor = "unclear" in states and any(seen.state == "found" for _, _, seen in looks)
+                results.append(checks.gap(self.name, why) if is_minor else checks.not_checked(self.name, why))
+        if has_expired:
+            why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
+            results.append(checks.gap(self.name, why))
+        if survived:
+            results.append(checks.passed(self.name, restarts=survived))
+        return verdict_of(self.name, lost, checks=results)
+
+
+def _lost(stored: Op, missing: Op, seen: Sighting) -> Finding:
+    before, after = seconds(stored.time, missing.time)
+    lifetime = f" for {seen.ttl_s:g} s" if seen.ttl_s else ""
+    summary = (
+        f"the {seen.what} {show(stored.key)} was acknowledged at {before}{lifetime}, and no client touched it, but at "
+        f"{after} it was gone"
+    )
+    return Finding(
+        "lost state", summary, (stored, missing), stored.key, wrong=missing, why="But nobody had removed it."
+    )

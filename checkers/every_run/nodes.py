@@ -1,0 +1,25 @@
+"""The checkers that judge the nodes of a cluster, whatever its workload is."""
+
+from __future__ import annotations
+
+from kingslayer.api.protocols import Checker
+from kingslayer.checkers.every_run.divergence import Divergence
+from kingslayer.checkers.every_run.durability import Durability
+from kingslayer.checkers.every_run.log_patterns import LogPatterns
+from kingslayer.checkers.every_run.recovery import Recovery
+from kingslayer.checkers.every_run.server_ends import ServerEnds
+from kingslayer.checkers.every_run.single_leader import SingleLeader
+from kingslayer.options.config import Expected, RunRecord
+
+
+def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
+    """Return them, each with the evidence that the record says it must find."""
+    expected, nodes = (record.expected, [*record.nodes]) if record and record.expected else (Expected(), [])
+    return (
+        SingleLeader(is_expected=expected.statuses),
+        Divergence(nodes if expected.digests else (), is_sparse=expected.sparse_digests),
+        LogPatterns([(node, log) for node in nodes for log in expected.logs] if nodes else None),
+        ServerEnds(),
+        Recovery(nodes),
+        Durability(has_canary=expected.canary, why_not=expected.why_no_canary),
+    )

@@ -1,0 +1,77 @@
+"""The checker of progress: the faults of a run met a cluster that had something to lose."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import msgspec
+import numpy as np
+
+from kingslayer.checkers.findings import verdict_of
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import OK, History
+from kingslayer.history.op import INJECT, RUN, WAIT
+from kingslayer.history.verdict import Verdict
+
+
+class GaveUp(msgspec.Struct, frozen=True):
+    """The value of an event `wait`.
+
+    Attributes:
+        what: the run waited for this, such as "a successful write".
+        machine: the sign that the machine was too slow; empty if there was none.
+    """
+
+    what: str
+    waited_s: float
+    machine: str = ""
+
+
+class Progress:
+    """Clients stored something before the first fault, and the run got everything else that it waited for.
+
+    Detects: a run whose faults met an empty cluster, or one that had not recovered from the fault before.
+    Cannot detect: whether the state was on the nodes that a fault hit.
+    Cost: one pass over the columns.
+    Why it is sound: it never accuses; it only withholds the verdict valid.
+
+    Args:
+        stores: the names of the operations that leave state behind. Without any, all count.
+        has_baseline: False for a run from before 0.4.0, whose faults did not wait. Then one fault must have met state.
+    """
+
+    name = "progress"
+
+    def __init__(self, stores: Collection[str] = (), *, has_baseline: bool = True) -> None:
+        self._stores, self._has_baseline = stores, has_baseline
+
+    def check(self, history: History) -> Verdict:
+        """Return valid, or unknown with what did not happen.
+
+        Raises:
+            HistoryError: an event is not about a wait.
+        """
+        waits = (history.value(op, GaveUp) for op in history.non_client_events if (op.process, op.f) == (RUN, WAIT))
+        return verdict_of(self.name, (), checks=[*map(self._gave_up, waits)] or [self._before_faults(history)])
+
+    def _gave_up(self, wait: GaveUp) -> checks.Check:
+        why = f"the run waited {wait.waited_s:.0f} s in vain for {wait.what}"
+        if wait.machine:
+            why = f"this machine is too slow for the cluster ({wait.machine}): {why}; use fewer nodes, or more CPUs"
+        return checks.not_checked(self.name, why, Cause.TOO_SLOW if wait.machine else Cause.TOO_FEW_OPERATIONS)
+
+    def _before_faults(self, history: History) -> checks.Check:
+        if not history.faults:
+            return checks.not_applicable(self.name, "the run has no fault")
+        fault = history.faults[0 if self._has_baseline else -1]
+        begin = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
+        columns = history.columns
+        codes = [code for code, f in enumerate(columns.fs) if f in self._stores or not self._stores]
+        count = np.count_nonzero((columns.outcome == OK) & (columns.complete < begin) & np.isin(columns.f, codes))
+        if not count:
+            why = (
+                f"no client had stored anything before fault {fault.fault} ({fault.kind}), so it had nothing to destroy"
+            )
+            return checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS)
+        return checks.passed(self.name, changes_before_the_faults=int(count))

@@ -1,0 +1,37 @@
+"""Finds the keys of a description that have no effect beside its other keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.operations import NEVER_REFUSED
+
+
+def idle_keys(description: Description) -> Iterator[str]:
+    """Yield a warning for each such key. Earlier releases accepted them, so they are not errors."""
+    client, server, status = description.client, description.server, description.status
+
+    def idle(section: str, key: str, why: str) -> str:
+        return f"{description.where(section, key)} has no effect, because {why}"
+
+    if client.program is None and client.env:
+        yield idle("client", "env", "there is no `program`")
+    if client.program is None and client.speaks is None and client.facets:
+        yield idle("client", "facets", "there is neither `program` nor `speaks`")
+    for key in ("not_leader", "redirect", "fail") if not description.requests else ():
+        if getattr(client, key) is not None:
+            yield idle("client", key, "no operation is described as an HTTP request")
+    if not client.cas and "cas" in description.requests.get("register", ()):
+        yield idle("client.register", "cas", "[client] has cas = false")
+    for facet, requests in description.requests.items():
+        for name in NEVER_REFUSED:
+            if isinstance(requests.get(name), dict) and "result" in requests[name]:
+                yield idle(f"client.{facet}", f"{name} result", "this operation returns nothing")
+    if server.join is not None and description.members is None:
+        yield idle("server", "join", "there is no table [members]")
+    if description.info.detects_damage and not (description.files and description.members):
+        yield f"{description.file}: detects_damage has no effect without the tables [files] and [members]"
+    if isinstance(status, dict) and not status.get("request"):
+        for key in sorted(status.keys() - {"id", "roles", "atomic", "request"}):
+            yield idle("status", key, "there is no `request`, so the client program answers")

@@ -1,0 +1,174 @@
+"""Stores a canary before the faults, and reads it back after them. checkers/every_run/durability.py judges that."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from kingslayer.api.errors import Definite, NotLeader
+from kingslayer.api.facets import Facet
+from kingslayer.checkers.every_run.durability import Seen, Sighting
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import CLOSE_S, CONNECT_S
+from kingslayer.harness.signals.hooks import TookTooLong, limited
+from kingslayer.history.op import CANARY
+from kingslayer.workloads.canaries import Canary
+
+TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
+"""The times to live that a canary asks for, until the server accepts one."""
+CALL_S: Final = 5.0
+PAUSE_S: Final = 0.1
+STALE_S: Final = 5.0
+"""A canary is missing if no node has shown it for this long. Some systems allow stale reads."""
+CONTROL_FACTOR: Final = 1.5
+"""A control lasts this many times as long as the missing canary did, because servers expire locks lazily."""
+CONTROL_SHARE: Final = 0.9
+"""But it is read back within this share of its own time to live."""
+
+
+@dataclass
+class _Stored:
+    """A canary that the server has acknowledged. Times are seconds of the history."""
+
+    key: str
+    ttl_s: float
+    asked_s: float
+    acknowledged_s: float
+    is_touched: bool = False
+    misses: int = 0
+    first_miss_s: float = 0.0
+
+
+class Canaries:
+    """The canaries of one run. Each visit has a new client, so that no connection or session keeps a lock alive.
+
+    Args:
+        facet: returns an unopened facet of a node.
+        faults_s: the longest time between two visits that the schedule plans.
+    """
+
+    def __init__(
+        self, kind: Canary, facet: Callable[[str], Facet], nodes: Sequence[str], recorder: Recorder, faults_s: float
+    ) -> None:
+        self._kind, self._facet, self._nodes, self._recorder = kind, facet, deque(nodes), recorder
+        self._keys = (f"canary{number}" for number in itertools.count(1))
+        self._ttls_s = [ttl_s for ttl_s in (TTLS_S[0] + round(faults_s), *TTLS_S) if 0 < kind.ttl_s < ttl_s]
+        self.last_error = ""
+        self._current: _Stored | None = None
+        self._missing: list[tuple[float, str]] = []
+
+    @property
+    def ttl_s(self) -> float:
+        """The time to live of the last canary."""
+        return self._current.ttl_s if self._current else 0.0
+
+    async def renew(self, patience_s: float, node: str = "", control_of: str = "") -> bool:
+        """Store a new canary, and read the last one back. Return whether that succeeded in time.
+
+        Args:
+            node: is asked first.
+            control_of: see Sighting.
+        """
+        if self._missing and not self._kind.ttl_s:
+            return True
+        end_s = self._now_s() + patience_s
+        self._nodes.rotate(-self._nodes.index(node) if node else 0)
+        while self._now_s() < end_s:
+            try:
+                if await self._visit(self._nodes[0], control_of):
+                    return True
+            except Exception as error:  # a client may raise anything; the workload's clients report their mistakes
+                self.last_error = str(error) or type(error).__name__
+            self._nodes.rotate(-1)
+            await asyncio.sleep(max(PAUSE_S, min(1.0, (patience_s - end_s + self._now_s()) / 10)))
+        return False
+
+    async def control(self, patience_s: float, tell: Callable[[str], None]) -> None:
+        """If a canary with a time to live was missing, find out whether one lasts that long without any fault."""
+        if self._missing and self._kind.ttl_s and self._current:
+            age_s, key = min(self._missing)
+            lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)
+            if lasts_s <= age_s:
+                return
+            tell(f"a {self._kind.what} was gone after {age_s:.1f} s; testing whether one lasts longer without faults")
+            await asyncio.sleep(self._current.acknowledged_s + lasts_s - self._now_s())
+            await self.renew(patience_s, control_of=key)
+
+    async def _visit(self, node: str, control_of: str) -> bool:
+        """The new canary comes first: it shows that this node grants locks, so that a refusal means "held"."""
+        async with self._client(node) as facet:
+            new = await self._store(facet)
+            if old := self._current:
+                if (seen := await self._read_back(node, facet, old)) is None:
+                    return False
+                self._record(node, old, seen, control_of)
+        self._record(node, new, "stored")
+        self._current = new
+        return True
+
+    @asynccontextmanager
+    async def _client(self, node: str) -> AsyncIterator[Facet]:
+        facet = self._facet(node)
+        try:
+            await limited(CONNECT_S, facet.open)
+            yield facet
+        finally:
+            with suppress(Exception):
+                await limited(CLOSE_S, facet.close)
+
+    async def _store(self, facet: Facet) -> _Stored:
+        async def ask(ttl_s: float) -> _Stored:
+            key, asked_s = next(self._keys), self._now_s()
+            granted_s = await limited(CALL_S, self._kind.store, facet, key, ttl_s)
+            return _Stored(key, granted_s, asked_s, self._now_s())
+
+        for ttl_s in self._ttls_s:
+            try:
+                return await ask(ttl_s)
+            except (NotLeader, TookTooLong):
+                raise
+            except Exception:  # noqa: S112 - servers refuse a long time to live in many ways
+                continue
+        return await ask(self._kind.ttl_s)
+
+    async def _read_back(self, node: str, facet: Facet, old: _Stored) -> Seen | None:
+        """Return what has become of a canary; None if other nodes must be asked first."""
+        was_touched, old.is_touched = old.is_touched, self._kind.is_taken
+        try:
+            if await self._is_there(node, facet, old.key):
+                return "unclear" if was_touched else "found"
+        except Definite:
+            old.is_touched = was_touched
+            raise
+        now_s = self._now_s()
+        if 0 < old.ttl_s * (1 - CLOCKS_AGREE) <= now_s - old.asked_s:
+            return "expired"
+        old.misses, old.first_miss_s = old.misses + 1, old.first_miss_s or now_s
+        if not self._kind.is_taken and (old.misses < len(self._nodes) or now_s < old.first_miss_s + STALE_S):
+            return None
+        self._missing.append((now_s - old.asked_s, old.key))
+        return "missing"
+
+    async def _is_there(self, node: str, facet: Facet, key: str) -> bool:
+        """A lock must be refused to a second client, too: a quota or a rate limit may have caused the first refusal."""
+        is_there = await limited(CALL_S, self._kind.is_there, facet, key, self._kind.ttl_s)
+        if not (is_there and self._kind.is_taken):
+            return is_there
+        await asyncio.sleep(PAUSE_S)
+        async with self._client(node) as other:
+            return await limited(CALL_S, self._kind.is_there, other, key, self._kind.ttl_s)
+
+    def _record(self, node: str, canary: _Stored, seen: Seen, control_of: str = "") -> None:
+        value = msgspec.to_builtins(Sighting(self._kind.what, seen, canary.ttl_s, control_of))
+        self._recorder.record(f"{CANARY}:{node}", "ok", CANARY, node, canary.key, value)
+
+    def _now_s(self) -> float:
+        return self._recorder.now_ns() / 1e9

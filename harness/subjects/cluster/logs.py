@@ -1,0 +1,92 @@
+"""Stores the end of each node's logs, and searches the whole logs for alarms, in bounded memory."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.api.protocols import Node
+from kingslayer.checkers.every_run.log_patterns import Searched
+from kingslayer.harness.run import store as files
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.alarms import Alarm, Alarms
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.history.op import LOG, SEARCHED
+
+CHUNK_BYTES: Final = 4 << 20
+OVERLAP_BYTES: Final = 64 << 10
+"""Each chunk is searched with this much of its neighbours, so that no message is cut in two."""
+LINES_MAX: Final = 20
+"""This many alarms of one kind are recorded from each section of a log."""
+EXCERPT_BYTES: Final = 16 << 10
+
+
+async def fetch_logs(
+    cluster: Cluster,
+    folder: RunFolder,
+    recorder: Recorder | None,
+    warn: Callable[[str], None],
+    sizes: Sequence[tuple[str, int]] = (),
+) -> None:
+    """Store every node's logs, and record the alarms in them.
+
+    Args:
+        recorder: None if there is no history.
+        warn: is told about a log that cannot be read.
+        sizes: that logs, named "node/log", had when faults began or ended. They divide a log into sections. A fault
+            excuses a whole section, so a flood of alarms in one must not crowd out an alarm in another.
+
+    Raises:
+        ContractError: a pattern is not a regular expression.
+    """
+    alarms = Alarms(cluster.system)
+    for name, node in cluster.nodes.items():
+        for log in cluster.system.logs:
+            stored = f"{files.NODES}/{name}/{Path(log).name}"
+            try:
+                size = await node.size(log)
+                start = max(0, size - files.LOG_BYTES)
+                folder.write(stored, await node.read(log, offset=start))
+                if recorder is None:
+                    continue
+                borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
+                found = await _first_of_each(_search(node, log, size, alarms), borders)
+                if early := [await node.read(log, offset=a.at, size=EXCERPT_BYTES) for a in found if a.at < start]:
+                    folder.write(f"{stored}.alarms", b"\n[...]\n".join(early))
+            except HarnessError as error:
+                warn(f"cannot fetch {log} of {name}: {error}")
+                if recorder is not None:
+                    recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
+                continue
+            for alarm in found:
+                recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, alarm.value(log))
+            recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(size)))
+
+
+async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
+    """Yield the alarms of a log that the system does not excuse, with their offsets in the whole log."""
+    for begin in range(0, size, CHUNK_BYTES):
+        start = max(0, begin - OVERLAP_BYTES)
+        if size <= CHUNK_BYTES:
+            data = await node.read(log)
+        else:
+            data = await node.read(log, offset=start, size=begin - start + CHUNK_BYTES + OVERLAP_BYTES)
+        is_in_long_line = b"\n" not in data[: begin - start]
+        for alarm in alarms.find(data):
+            is_own = begin <= start + alarm.at < begin + CHUNK_BYTES or (is_in_long_line and not alarm.at)
+            if is_own and not alarm.is_excused:
+                yield alarm._replace(at=start + alarm.at)
+
+
+async def _first_of_each(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
+    kept: dict[tuple[object, ...], list[Alarm]] = defaultdict(list)
+    async for alarm in alarms:
+        same = kept[sum(border <= alarm.at for border in borders), alarm.pattern, alarm.unless, alarm.shortage.lower()]
+        same[LINES_MAX - 1 :] = [alarm]  # the first ones, and the last
+    return sorted((alarm for same in kept.values() for alarm in same), key=lambda alarm: alarm.at)

@@ -1,0 +1,258 @@
+"""Lets the run of a cluster go by progress instead of by the clock.
+
+    baseline → [ store a canary → faults → heal → recover → read the canary back ]* → enough evidence
+
+The clients work all the time. Each arrow waits for its condition, and does so during the quiet time that the schedule
+has anyway. So a healthy cluster on a fast machine delays nothing. Otherwise the later faults and the end of the run
+move by the same amount, and the plan stays what the seed made it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+import msgspec
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.checkers.every_run.progress import GaveUp
+from kingslayer.generator import Generator, stagger
+from kingslayer.generator.base import SECOND_NS, Context, Source, Wait
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.subjects.cluster import recovery
+from kingslayer.harness.subjects.cluster.baseline import SLOW_S, Meter
+from kingslayer.harness.subjects.cluster.canaries import Canaries
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.history.op import RUN, WAIT, Call
+from kingslayer.nemesis.schedule.follow import Gates
+from kingslayer.options.config import RunConfig, Schedule, Step
+from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
+
+POLL_S: Final = 0.02
+READY_POLL_S: Final = 0.1
+PATIENCE_S: Final = 20.0
+"""Each wait lasts at most this long, plus the workload's liveness bound. On an overloaded machine it lasts longer."""
+RESTART_S: Final = 60.0
+"""How long a restarted server may take to serve. After that, the run goes on without it."""
+STRETCH_S: Final = 300.0
+STRETCH_FACTOR: Final = 5
+"""All waits together delay a run by at most STRETCH_S, plus this many times its time limit."""
+CANARY_LEAD_S: Final = 0.5
+OK_WANTED: Final = 100
+"""Without a time limit from the user, clients go on until they have this many successes."""
+FINAL_TIMEOUT_S: Final = 3.0
+FINAL_TIMEOUT_FACTOR: Final = 20
+"""The last phase waits at least FINAL_TIMEOUT_S for an answer, and this many times the latency of the baseline."""
+
+
+class Pace:
+    """Decides when each fault may begin, and when the clients stop.
+
+    Attributes:
+        config: with the load that the clients have now.
+        is_holding: the clients must go on, even after the time limit.
+    """
+
+    def __init__(
+        self,
+        run: Run,
+        cluster: Cluster,
+        config: RunConfig,
+        workload: Workload,
+        schedule: Schedule,
+        canaries: Canaries | None,
+    ) -> None:
+        self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
+        self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts
+        self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
+        self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
+        self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
+        self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns)
+        self._patience_s = PATIENCE_S + stuck_after_s(workload)
+        self._starts = {name: node.starts for name, node in cluster.nodes.items()}
+        self._has_given_up = self._is_read_back = self._is_last_phase = False
+        self._has_led = asyncio.Event()
+
+    def clients(self) -> Generator:
+        """Return the workload's operations, at this pace."""
+        return _Paced(self, self._workload.generator())
+
+    def begin_last_phase(self, drive: Drive) -> float:
+        """Give the clients a timeout that a cluster which is only slow does not miss, and return it."""
+        generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self._meter.latency_s)
+        timeout_s = max(self.config.op_timeout_s, round(min(generous_s, RESTART_S), 1))
+        self._is_last_phase = True
+        drive.set_load(self.config.concurrency, timeout_s)
+        return timeout_s
+
+    async def lead(self, drive: Drive, fitted: Callable[[RunConfig], None]) -> None:
+        """Open the gate of each fault when its time has come. `fitted` gets the configuration after the baseline."""
+        begin_s = self._now_s()
+        drive.observe(self._meter.note)
+        if not recovery.is_virtual(self.config):
+            await self._meter.fit(self.config, lambda config: self._apply(drive, config))
+            fitted(self.config)
+        for at, step in enumerate(self._steps):
+            if step.fault in self.gates.closed:
+                await (self._recover(self._steps[:at]) if at else self._baseline())
+                await self._guard(begin_s + step.start_s + self.gates.delay_s)
+                self.gates.closed.remove(step.fault)
+        if self._steps and self._waits_at_end and all(step.stop_s <= self.config.time_limit_s for step in self._steps):
+            await self._recover(self._steps)
+        await self._gather_evidence()
+        self.is_holding = False
+        await self._healed(self._steps)
+        self._is_read_back = await self._renew_canary()  # now, because its time to live may be short
+        self._has_led.set()
+
+    async def read_back(self) -> None:
+        """Read the last canary back, if that was not possible before the cluster had recovered.
+
+        After a restart, a correct server may grant nothing for as long as its longest time to live. That is the one of
+        the canary, so this waits it out before liveness is judged.
+        """
+        if canaries := self._canaries:
+            await self._has_led.wait()
+            patience_s = PATIENCE_S + canaries.ttl_s
+            if self._is_read_back or await canaries.renew(patience_s, self._meter.node):
+                await canaries.control(self._patience_s, self._run.observer.phase)
+
+    def _apply(self, drive: Drive, config: RunConfig) -> None:
+        if not self._is_last_phase:  # a short run without faults may end before its baseline does
+            self.config = config
+            drive.set_load(config.concurrency, config.op_timeout_s)
+
+    async def _baseline(self) -> None:
+        """Wait until the healthy cluster has state, and has done each operation whose liveness is judged later."""
+        await self._succeeded(traits_of(self._workload).stores, 0, "before the first fault")
+        for f in must_recover(self._workload):
+            await self._succeeded([f], 0, "before the first fault")
+
+    async def _recover(self, earlier: Sequence[Step]) -> None:
+        """Wait until these faults are healed, restarted servers are back, and clients have stored something new."""
+        await self._healed(earlier)
+        since_ns, after = self._run.recorder.now_ns(), f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
+        if self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
+            self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
+        if not self._has_given_up:
+            await asyncio.gather(*map(self._restarted, [*self._starts]))
+        await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+
+    async def _healed(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            while step.fault not in self.gates.over:
+                await asyncio.sleep(POLL_S)
+
+    async def _restarted(self, name: str) -> None:
+        node, end_s = self._cluster.nodes[name], self._now_s() + RESTART_S
+        if self._starts.pop(name) != node.starts:
+            with suppress(HarnessError):  # the run notices by itself when a machine is gone
+                while await self._cluster.why_silent(name) and await node.state() == "running":
+                    if self._now_s() >= end_s:
+                        return  # and nobody waits for it again: the checker of recovery judges it
+                    await asyncio.sleep(READY_POLL_S)
+        self._starts[name] = node.starts
+
+    async def _guard(self, due_s: float) -> None:
+        """Give the next fault a canary. If it would be half expired when the fault is due, renew it shortly before."""
+        if (canaries := self._canaries) is None:
+            return
+        begin_s = self._now_s()
+        if not await self._renew_canary():
+            self._give_up(f"a canary to be stored and read back ({canaries.last_error})", self._now_s() - begin_s)
+        elif 0 < canaries.ttl_s / 2 < (left_s := due_s - self._now_s()):
+            await asyncio.sleep(left_s - CANARY_LEAD_S)
+            await self._renew_canary()
+
+    async def _renew_canary(self) -> bool:
+        if self._canaries is None or self._has_given_up:
+            return False
+        return await self._canaries.renew(self._patience_s * self._slowdown(), self._meter.node)
+
+    async def _gather_evidence(self) -> None:
+        config, counts = self.config, self._run.recorder.clients
+        if "time_limit" in config.adapts:
+            wanted = OK_WANTED if "rate" in config.adapts else min(OK_WANTED, config.rate * config.time_limit_s / 4)
+            end_s = self._now_s() + config.time_limit_s + self._patience_s
+            while counts["ok"] < wanted and self._now_s() < end_s and not self._has_given_up:
+                await asyncio.sleep(POLL_S)
+
+    async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
+        """Wait for the success of one of these operations, or of any if there are none, that began after a time."""
+        begin_s, latest = self._now_s(), self._meter.succeeded_ns
+        grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
+        while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
+            if (waited_s := self._now_s() - begin_s) >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
+                self._give_up(f"a successful {' or '.join(fs) or 'operation'} {when}", waited_s)
+            await asyncio.sleep(POLL_S)
+
+    def _give_up(self, what: str, waited_s: float) -> None:
+        """Record why the run cannot be valid. Its faults then go by the clock: they may still find an anomaly."""
+        if self._has_given_up:
+            return
+        self._has_given_up, signs = True, []
+        if self._slowdown() > 1:
+            signs.append(f"it has {recovery.load():.0f} runnable tasks per CPU")
+        if self._meter.latency_s > SLOW_S:
+            signs.append(f"an operation took {self._meter.latency_s:.1f} s without any fault")
+        value = GaveUp(what, round(waited_s, 1), ", and ".join(signs))
+        self._run.recorder.record(RUN, "info", WAIT, None, None, msgspec.to_builtins(value))
+
+    def _slowdown(self) -> float:
+        return 1.0 if recovery.is_virtual(self.config) else recovery.slowdown()
+
+    def _now_s(self) -> float:
+        return self._run.recorder.now_ns() / SECOND_NS
+
+
+@dataclass
+class _Continued(Generator):
+    """A generator that goes on where it was when it is started again."""
+
+    inner: Generator
+    source: Source | None = None
+
+    def start(self, random: Random) -> Source:
+        self.source = self.source or self.inner.start(random)
+        return self.source
+
+
+@dataclass(frozen=True)
+class _Paced(Generator):
+    pace: Pace
+    inner: Generator
+
+    def start(self, random: Random) -> Source:
+        return _PacedSource(self.pace, _Continued(self.inner), random)
+
+
+class _PacedSource(Source):
+    """The calls of a workload, with the rate, the clients and the end that the pace has at each moment."""
+
+    def __init__(self, pace: Pace, inner: Generator, random: Random) -> None:
+        self._pace, self._inner, self._random = pace, inner, random
+        self._start_ns = -1
+        self._throttle(pace.config)
+
+    def _throttle(self, config: RunConfig) -> None:
+        limited = stagger(1 / config.rate, self._inner, config.burst_s) if config.rate else self._inner
+        self._rate, self._source = config.rate, limited.start(self._random)
+
+    def next(self, context: Context) -> Call | Wait | None:
+        pace, config, now_ns = self._pace, self._pace.config, context.time_ns
+        if self._start_ns < 0:
+            self._start_ns = now_ns
+        end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
+        if pace.is_holding or pace.gates.ahead:
+            end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
+        if now_ns >= end_ns or context.worker >= config.concurrency:
+            return None
+        if config.rate != self._rate:
+            self._throttle(config)
+        found = self._source.next(context)
+        return Wait(end_ns, found.early) if type(found) is Wait and found.until_ns > end_ns else found

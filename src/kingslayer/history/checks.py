@@ -1,0 +1,99 @@
+"""The checks that a verdict consists of. It is valid only if none has failed, and none that it needs is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import StrEnum
+from typing import Literal
+
+import msgspec
+
+from kingslayer.history.causes import Cause
+
+Status = Literal["valid", "invalid", "unknown"]
+
+
+class CheckResult(StrEnum):
+    """How a check ended."""
+
+    FAILED = "failed"
+    NOT_CHECKED = "not checked"
+    EXCUSED = "excused"
+    PASSED = "passed"
+    NOT_APPLICABLE = "not applicable"
+
+    @classmethod
+    def _missing_(cls, value: object) -> CheckResult | None:
+        """Read a result that a later release has added, so that its verdicts still open."""
+        return cls.NOT_CHECKED if isinstance(value, str) else None
+
+
+class Check(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One check of a history. The functions below make one, and each demands the evidence for its result.
+
+    Attributes:
+        why: the reason for any result but "passed".
+        counts: what a passed check has looked at, such as {"replicas": 5}.
+        faults: the numbers of the earlier faults that excuse what the check saw.
+        cause: why it was not checked, for programs.
+        required: False for a gap that the verdict names, and that leaves enough evidence for VALID.
+    """
+
+    name: str
+    result: CheckResult
+    why: str = ""
+    counts: dict[str, int] = {}
+    faults: tuple[int, ...] = ()
+    cause: Cause | None = None
+    required: bool = True
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether a valid verdict needs this check, and it was not done."""
+        return self.required and self.result is CheckResult.NOT_CHECKED
+
+    @property
+    def detail(self) -> str:
+        """The reason, or else the counts, as text."""
+        return self.why or ", ".join(f"{name.replace('_', ' ')}: {count:,}" for name, count in self.counts.items())
+
+
+def passed(name: str, **counts: int) -> Check:
+    """Return a check that found nothing wrong. If it had nothing to look at, it was not checked."""
+    if not any(counts.values()):
+        what = " or ".join(counts).replace("_", " ") or "evidence"
+        return not_checked(name, f"the history has no {what}", Cause.TOO_FEW_OPERATIONS)
+    return Check(name, CheckResult.PASSED, counts=counts)
+
+
+def failed(name: str, kinds: Iterable[str]) -> Check:
+    """Return a check that found anomalies of these kinds."""
+    return Check(name, CheckResult.FAILED, ", ".join(dict.fromkeys(kinds)))
+
+
+def excused(name: str, why: str, faults: Iterable[int]) -> Check:
+    """Return a check that saw something which earlier faults explain. Without any such fault, that is a gap."""
+    numbers = tuple(faults)
+    return Check(name, CheckResult.EXCUSED, why, faults=numbers) if numbers else gap(name, why)
+
+
+def not_checked(name: str, why: str, cause: Cause = Cause.UNDECIDED) -> Check:
+    """Return a check that lacks its evidence, so that the verdict cannot be valid."""
+    return Check(name, CheckResult.NOT_CHECKED, why, cause=cause)
+
+
+def gap(name: str, why: str) -> Check:
+    """Return a part of a check that lacks its evidence, and that a valid verdict can do without."""
+    return Check(name, CheckResult.NOT_CHECKED, why, required=False)
+
+
+def not_applicable(name: str, why: str) -> Check:
+    """Return a check of something that the system or the run does not have."""
+    return Check(name, CheckResult.NOT_APPLICABLE, why)
+
+
+def status_of(checks: Sequence[Check]) -> Status:
+    """Return the verdict that follows from a list of checks."""
+    if any(check.result is CheckResult.FAILED for check in checks):
+        return "invalid"
+    return "unknown" if not checks or any(check.is_missing for check in checks) else "valid"

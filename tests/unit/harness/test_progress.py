@@ -1,0 +1,157 @@
+"""Runs go by progress: faults wait for state, somebody looks afterwards, and slow is not stuck."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer import Cause, RunConfig
+from kingslayer.api.errors import FaultError
+from kingslayer.harness.subjects.cluster import baseline, pace, session
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.history.op import Call
+from kingslayer.nemesis.families.pause import Pause
+from tests import virtual_time
+
+
+def fault(kind="kill", at=1, lasts=0.5, params='target = "all"'):
+    """Return one fault in the schedule language."""
+    return f'[[fault]]\nkind = "{kind}"\nat = {at}\nlasts = {lasts}\nparams = {{ {params} }}\n'
+
+
+def run(folder, system, faults="", **given):
+    """Do a small simulated run of one of evidence_systems."""
+    (folder / "faults.toml").write_text(faults)
+    usual = {"nodes": 1, "rate": 20.0, "time_limit_s": 6.0, "concurrency": 5, "seed": 1, "backend": "simulated"}
+    usual["nemesis"] = (str(folder / "faults.toml"),) if faults else ()
+    config = RunConfig(system=f"tests.unit.harness.evidence_systems:{system}", **(usual | given))
+    return session.run(config, folder / "store", has_report=False)
+
+
+def kinds(result):
+    """Return the kinds of a run's anomalies."""
+    return {anomaly.kind for anomaly in result.summary.anomalies}
+
+
+@pytest.mark.parametrize("system", ["Forgetful", "LateAndForgetful"])
+@pytest.mark.parametrize("workload", ["register", "lock", "election", "lease", "bank", "task-claim"])
+def test_a_server_that_stores_nothing_is_invalid_after_a_kill(tmp_path, system, workload):
+    """That holds although the kill outlasts every lock of the clients, and later writes hide the loss."""
+    result = run(tmp_path, system, fault(lasts=4), workload=workload)
+    assert ("lost task" if workload == "task-claim" else "lost state") in kinds(result)
+
+
+@pytest.mark.parametrize("system", ["ForgetsShortLocks", "ForgetsAndLimits"])
+def test_the_limits_of_a_server_hide_no_lost_lock(tmp_path, system):
+    """The kill comes late, and lasts for most of the longest time to live."""
+    assert "lost state" in kinds(run(tmp_path, system, fault(at=12, lasts=6), workload="lock", time_limit_s=20.0))
+
+
+def test_a_lock_that_expires_early_by_design_is_no_loss(tmp_path):
+    """The control shows that the canary would not have lasted without the fault either, and the verdict says so."""
+    summary = run(tmp_path, "CapsLocks", fault(lasts=4), workload="lock", time_limit_s=9.0).summary
+    assert summary.verdict == "valid"
+    assert [check.name for check in summary.checks if not check.required] == ["durability"]
+
+
+def test_the_long_lease_of_a_canary_makes_nobody_look_stuck(tmp_path):
+    """The run waits as long as a server may wait for it."""
+    assert run(tmp_path, "WaitsOutLeases", fault(at=3), workload="lock").summary.verdict == "valid"
+    assert not kinds(planned := run(tmp_path, "WaitsOutLeases", workload="lock", nemesis=("kill",)))
+    assert planned.summary.cause is None or planned.summary.shortfall  # it refuses for most of the run
+
+
+def test_fixed_times_keep_their_distance_after_the_baseline(tmp_path):
+    """The first fault waits for a write, and the second one and the end move with it."""
+    history = run(tmp_path, "LateAndForgetful", fault("pause") + fault("pause", at=2)).history
+    first, second = (window.inject_ns / 1e9 for window in history.faults)
+    final_s = next(op.time for op in history.non_client_events if op.f == "final") / 1e9
+    assert first > 3
+    assert (second - first, final_s - first) == pytest.approx((1, 5), abs=0.1)
+
+
+def test_planned_faults_wait_for_a_slow_restart(tmp_path):
+    """The plan is that of a fast server, something is written after each fault, and the stored schedule replays it."""
+    given = {"nemesis": ("kill",), "interval_s": 2.5, "time_limit_s": 10.0}
+    slow, fast = (run(tmp_path, system, **given) for system in ("SlowRestart", "Memory"))
+    assert (slow.summary.verdict, slow.record.schedule) == ("valid", fast.record.schedule)
+    writes = [op.begin_ns for op in slow.history.operations(("write", "cas")) if op.answer]
+    faults = slow.history.faults
+    assert len(faults) == 3
+    for window, next_ns in zip(faults, [*(later.inject_ns for later in faults[1:]), 1e18], strict=True):
+        assert any(window.end_ns < at < next_ns for at in writes)
+    again = run(tmp_path, "SlowRestart", schedule=str(slow.folder.path / "schedule.json"), time_limit_s=10.0)
+    assert [*again.history.events] == [*slow.history.events]
+
+
+@pytest.mark.parametrize(("system", "found"), [("SlowAfterRestart", set()), ("HangsAfterRestart", {"stuck"})])
+def test_slow_is_not_stuck(tmp_path, system, found):
+    """A server that answers a client which asks alone and patiently is not accused."""
+    result = run(tmp_path, system, fault(at=3), workload="set", concurrency=20)
+    assert (kinds(result), result.summary.verdict) == (found, "invalid" if found else "valid")
+
+
+@pytest.mark.parametrize(("system", "verdict"), [("HangsInChange", "invalid"), ("RefusesChange", "error")])
+def test_a_hang_in_a_change_of_members_is_an_anomaly(tmp_path, system, verdict):
+    """A change that only fails is an error."""
+    change = fault("membership", at=3, params='target = "one", nodes = ["n3"]')
+    assert run(tmp_path, system, change, nodes=3).summary.verdict == verdict
+
+
+def test_a_wait_that_runs_out_on_a_busy_machine_names_the_machine(tmp_path, monkeypatch):
+    """The run is neither valid nor invalid."""
+    monkeypatch.setattr(pace, "PATIENCE_S", -8)
+    monkeypatch.setattr(pace.Pace, "_slowdown", lambda _: 2)
+    summary = run(tmp_path, "SlowRestart", workload="set", nemesis=("kill",), rate=100.0).summary
+    assert (summary.verdict, summary.cause) == ("unknown", Cause.TOO_SLOW)
+
+
+@pytest.mark.parametrize("failures", [1, 2])
+def test_a_heal_that_succeeds_later_is_no_error(tmp_path, monkeypatch, failures):
+    """It is tried again at once, and again when the clients are done."""
+    heal, errors = Pause.heal, [FaultError("too slow")] * failures
+
+    async def flaky(self):
+        if errors:
+            raise errors.pop()
+        return await heal(self)
+
+    monkeypatch.setattr(Pause, "heal", flaky)
+    assert (run(tmp_path, "Memory", fault("pause", at=3)).summary.verdict, errors) == ("valid", [])
+
+
+def fitted(config, service_s):
+    """Return the load that the baseline gives to a server that handles one request at a time."""
+    applied = [config]
+
+    async def main():
+        meter, server = baseline.Meter((), virtual_time.now_ns), asyncio.Lock()
+
+        async def client(number):
+            while number < applied[-1].concurrency:
+                began_ns = virtual_time.now_ns()
+                async with server:
+                    await asyncio.sleep(service_s)
+                meter.note(Call("read"), "n1", began_ns, "ok")
+
+        clients = [asyncio.create_task(client(number)) for number in range(config.concurrency)]
+        await meter.fit(config, applied.append)
+        for task in clients:
+            task.cancel()
+
+    virtual_time.run(main())
+    return applied[-1]
+
+
+def test_the_baseline_changes_only_what_is_open_and_too_much():
+    """A fast server keeps the defaults, and values that the user gave stay even if they equal the defaults."""
+    config = configure("etcd", {"nodes": 1, "seed": 1})
+    assert fitted(config, 0.002) == config
+    assert fitted(config, 0.15) == replace(config, concurrency=3, rate=5.0, op_timeout_s=1.8)
+    given = configure("etcd", {"nodes": 1, "rate": 500.0, "concurrency": 20, "op_timeout": 1.0})
+    assert fitted(given, 0.15) == given
+
+
+def test_followers_that_never_answer_do_not_make_a_cluster_slow():
+    """Only nodes that serve count."""
+    assert baseline.latency_s([baseline.Sample("n1", 0.01, "ok"), *[baseline.Sample("n2", 1.0, "info")] * 9]) == 0.01

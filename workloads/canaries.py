@@ -1,0 +1,86 @@
+"""How to store a canary through each facet, and how to read it back. A canary is state that no client touches."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
+
+from kingslayer.api.errors import Definite, NotLeader
+from kingslayer.api.facets import Election, Leases, Lock, Register, Transactions
+
+
+class Canary(NamedTuple):
+    """One kind of canary. Both functions take an open facet, a key and a time to live.
+
+    Attributes:
+        what: its name in messages.
+        store: returns the time to live that the server granted.
+        is_there: reads it back.
+        ttl_s: a time to live that the server is known to accept; 0 if the state never expires.
+        is_taken: reading it back takes it if it is gone, so only the first attempt is conclusive.
+    """
+
+    facet: str
+    what: str
+    store: Callable[[Any, str, float], Awaitable[float]]
+    is_there: Callable[[Any, str, float], Awaitable[bool]]
+    ttl_s: float = 0.0
+    is_taken: bool = False
+
+
+async def _write(facet: Register, key: str, ttl_s: float) -> float:
+    await facet.write(key, 1)
+    return 0.0
+
+
+async def _read(facet: Register | Leases, key: str, ttl_s: float) -> bool:
+    return await facet.read(key) is not None
+
+
+async def _acquire(facet: Lock, key: str, ttl_s: float) -> float:
+    return (await facet.try_acquire(key, ttl_s)).ttl_s or ttl_s
+
+
+async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
+    try:
+        await facet.try_acquire(key, ttl_s)
+    except NotLeader:
+        raise
+    except Definite:
+        return True
+    return False
+
+
+async def _campaign(facet: Election, key: str, ttl_s: float) -> float:
+    await facet.campaign(key, key, ttl_s)
+    return ttl_s
+
+
+async def _has_leader(facet: Election, key: str, ttl_s: float) -> bool:
+    return await facet.leader(key) is not None
+
+
+async def _attach(facet: Leases, key: str, ttl_s: float) -> float:
+    lease = await facet.grant(ttl_s)
+    await facet.attach(key, 1, lease.id)
+    return lease.ttl_s
+
+
+def of_transactions(write: str) -> Canary:
+    """Return the canary of transactions whose parts write with this name: "w" or "append"."""
+
+    async def store(facet: Transactions, key: str, ttl_s: float) -> float:
+        await facet.transact([[write, key, 1]])
+        return 0.0
+
+    async def is_there(facet: Transactions, key: str, ttl_s: float) -> bool:
+        ((_, _, value),) = await facet.transact([["r", key, None]])
+        return bool(value)
+
+    return Canary("transactions", "key", store, is_there)
+
+
+VALUE: Final = Canary("register", "key", _write, _read)
+LOCK: Final = Canary("lock", "lock", _acquire, _is_locked, is_taken=True)
+LEADERSHIP: Final = Canary("election", "leadership", _campaign, _has_leader)
+LEASED_KEY: Final = Canary("leases", "leased key", _attach, _read)
