@@ -121,7 +121,7 @@ def _row(system: str, workload: str, nemesis: str, group: Sequence[Outcome]) -> 
         ok=median_low(summary.ops.ok for summary in summaries),
         faults=sum(len(summary.faults) for summary in summaries),
         anomalies=_counts([anomaly.kind for summary in summaries for anomaly in summary.anomalies], str),
-        replay=next((each.config.command() for each in group if each.summary.verdict != "valid"), ""),
+        replay=next((each.command() for each in group if each.summary.verdict != "valid"), ""),
     )
 
 

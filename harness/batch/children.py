@@ -65,7 +65,8 @@ class Child:
         place, holds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]
         at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
-        argv = [*COMMAND, *words[:at], "--store", place, "--json", *words[at:]]
+        adapt = ["--adapt", ",".join(config.adapts)] if config.adapts else []
+        argv = [*COMMAND, *words[:at], *adapt, "--store", place, "--json", *words[at:]]
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(
             argv,

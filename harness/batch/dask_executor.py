@@ -19,7 +19,8 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, UsageError, describe
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome, latest_files
-from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.run.runner import write_report
+from kingslayer.harness.run.store import RUN, RunFolder
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
@@ -115,7 +116,7 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
         encoded: its configuration as JSON.
         faults: the content of the file that describes its faults, if there is one.
     """
-    config = msgspec.json.decode(encoded, type=RunConfig)
+    given = config = msgspec.json.decode(encoded, type=RunConfig)
     with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
         if config.schedule:
             name = f"faults{Path(config.schedule).suffix}"
@@ -124,5 +125,15 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
             config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
         with closing(LocalExecutor(Path(place), 1)) as executor:
             outcome = executor.run(kind_of(config).respelled(config))
+        if faults and outcome and outcome.summary.store:
+            _restore_names(RunFolder(Path(outcome.summary.store)), given)
         packed = {name: zlib.compress(data, 1) for name, data in latest_files(Path(place)).items()}
     return msgspec.json.encode(outcome), packed
+
+
+def _restore_names(folder: RunFolder, given: RunConfig) -> None:
+    """Let a stored run name the user's file of faults, and not the worker's copy, which is about to be removed."""
+    if (record := folder.record()) and (summary := folder.summary()):
+        config = kind_of(given).respelled(replace(record.config, schedule=given.schedule, nemesis=given.nemesis))
+        folder.write_json(RUN, replace(record, config=config))
+        write_report(folder, folder.history(), summary)

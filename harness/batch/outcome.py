@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Summary
@@ -23,6 +24,7 @@ class Outcome(msgspec.Struct, frozen=True):
         faults: the name of its row's faults, if the row is not for exactly these families.
         processor_s: the time of its process and of all below that. Servers in containers and on hosts are not there.
         is_refused: the run is not possible as configured. The error of the summary says why.
+        others: if a test did several runs, `summary` is the worst. These have an anomaly or a crashed checker, too.
     """
 
     config: RunConfig
@@ -32,6 +34,7 @@ class Outcome(msgspec.Struct, frozen=True):
     is_refused: bool = False
     faults: str = ""
     processor_s: float = 0.0
+    others: tuple[Summary, ...] = ()
 
     @classmethod
     def of_error(cls, config: RunConfig, error: str) -> Outcome:
@@ -63,6 +66,14 @@ class Outcome(msgspec.Struct, frozen=True):
         system, workload, faults = combination(self.config, self.variant)
         return system, workload, self.faults or faults
 
+    def command(self) -> str:
+        """Return the command that replays it, with the load that its baseline chose."""
+        with suppress(HistoryError):
+            if self.config.adapts and self.summary.store and (record := RunFolder(Path(self.summary.store)).record()):
+                load = {name: getattr(record.config, name) for name in ("concurrency", "rate", "op_timeout_s")}
+                return replace(self.config, **load).command()
+        return self.config.command()
+
     def why(self) -> str:
         """Return its first anomaly, or why it could not be judged; empty if it is valid."""
         summary = self.summary
@@ -79,7 +90,11 @@ class Outcome(msgspec.Struct, frozen=True):
 
 def latest_files(store: Path) -> dict[str, bytes]:
     """Return the files of the latest run in a store, by their names in its folder."""
-    folder = (store / "latest").resolve()
+    return files_of((store / "latest").resolve())
+
+
+def files_of(folder: Path) -> dict[str, bytes]:
+    """Return the files of a run, by their names in its folder."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 

@@ -13,13 +13,13 @@ import msgspec
 
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.children import ending_with_us
-from kingslayer.harness.batch.outcome import Outcome, latest_files
+from kingslayer.harness.batch.outcome import Outcome, files_of
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import REPORT, VERDICT, RunFolder
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from kingslayer.harness.subjects.shared.variation import SEED, STORE, VARIATION, Variation
-from kingslayer.history.verdict import Summary
+from kingslayer.history.verdict import WORST_FIRST, Summary
 from kingslayer.options.config import RunConfig
 
 
@@ -45,7 +45,7 @@ class Rerun:
         )
 
     def outcome(self, timeout_s: float) -> Outcome:
-        """Wait for the end of the process, and return the outcome of its last run.
+        """Wait for the end of the process, and return the outcome of its worst run.
 
         Raises:
             TimeoutError: it goes on.
@@ -54,19 +54,28 @@ class Rerun:
             code = self.process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             raise TimeoutError from None
-        if (verdict := Path(self._scratch, "latest", VERDICT)).exists():
-            outcome = Outcome(self._config, decoded(verdict.read_bytes(), Summary, verdict))
-            if self._config.workload or not code or outcome.summary.verdict != "valid":  # else the test failed itself
-                return self._kept(outcome)
+        runs = {path.parent: decoded(path.read_bytes(), Summary, path) for path in self._verdicts()}
+        if ranked := sorted(runs, key=lambda run: WORST_FIRST.index(runs[run].verdict)):
+            worst, *others = ranked
+            also = tuple(
+                self._kept(Outcome(self._config, runs[run]), run).summary
+                for run in others
+                if runs[run].anomalies or runs[run].has_crashed
+            )
+            if self._config.workload or not code or runs[worst].verdict != "valid":  # else the test failed itself
+                return self._kept(Outcome(self._config, runs[worst], others=also), worst)
         self._output.seek(0)
         last = (self._output.read().decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
         return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last}")
 
-    def _kept(self, outcome: Outcome) -> Outcome:
+    def _verdicts(self) -> list[Path]:
+        return sorted(Path(self._scratch).glob(f"*/*/{VERDICT}"), key=lambda path: path.parent.name, reverse=True)
+
+    def _kept(self, outcome: Outcome, run: Path) -> Outcome:
         """Move the run into the store, if there is one. A valid check has written no report."""
         if self._store is None:
             return outcome
-        outcome = outcome.stored(latest_files(Path(self._scratch)), self._store)
+        outcome = outcome.stored(files_of(run), self._store)
         if not (folder := RunFolder(Path(outcome.summary.store or ""))).path.joinpath(REPORT).exists():
             write_report(folder, folder.history(), outcome.summary)
         return outcome

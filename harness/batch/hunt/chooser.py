@@ -25,7 +25,7 @@ from kingslayer.harness.batch.place import Place
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import EXACT, configure
+from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
 from kingslayer.harness.subjects.cluster.scenario import why_unfit
 from kingslayer.history.causes import Cause
@@ -285,7 +285,7 @@ class Chooser:
         facets = {name: kind for name, kind in random.sample(varieties, len(varieties)) if name in made.facets}
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
         config = configure(self._hunt.system, values | {"workload": workload, "seed": seed})
-        return replace(config, version=self.base.version)
+        return replace(config, version=self.base.version, adapts=left_open([*self._given, "time_limit"]))
 
     def _with_faults(self, config: RunConfig, recipe: Recipe, main: str, random: Random, folder: Path) -> RunConfig:
         if main == NONE or main in self.scenarios:

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kingslayer.api.errors import HarnessError, UsageError
+from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.findings import Group, Tried, groups
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
@@ -76,7 +77,8 @@ def run_hunt(
     known, chooser = read_known(known_file, tell), Chooser(hunt, place)
     _require_writable(to)
     _tell_choices(chooser, tell)
-    with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6))) as journal:
+    build = fingerprint([replace(chooser.base, nemesis=hunt.faults)])
+    with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6)), build) as journal:
         tell(journal.greeting())
         state, is_finished = _Hunting(journal, seconds, known, place, tell), False
         try:

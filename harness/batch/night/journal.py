@@ -18,6 +18,7 @@ from kingslayer.compat.format_version import decoded, stamped
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.history.verdict import Summary
 from kingslayer.platforms.files import lock
 
 LATEST: Final = "latest-night"
@@ -29,6 +30,7 @@ RUNS: Final = "runs.jsonl"
 class _Start(msgspec.Struct):
     night: Any
     seed: int
+    build: str | None = None  # before 0.4.0, a journal did not say which build it tests
 
 
 class _Line(msgspec.Struct):
@@ -88,17 +90,20 @@ class Journal:
 
 
 @contextmanager
-def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Journal]:
-    """Open the unfinished night or hunt with the same content, or else begin a new one with this seed.
+def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[Journal]:
+    """Open the unfinished night or hunt with the same content and build, or else begin a new one with this seed.
 
     Raises:
         UsageError: another command works on this night.
         HistoryError: its journal is damaged, or a later release has an unfinished night in the store.
         ClusterError: the store cannot be written.
     """
-    folder, seed = _unfinished(store, night) or (store / f"night-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3], seed)
+    folder, seed = _unfinished(store, night, build) or (
+        store / f"night-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3],
+        seed,
+    )
     if not (folder / UNFINISHED).exists():  # it may have members of a later release
-        RunFolder(folder).write_json(UNFINISHED, _Start(night, seed))
+        RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
     try:
         with stored_paths.file_inside(store, f"{folder.name}/{RUNS}").open("a+b") as file:
             try:
@@ -119,17 +124,17 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int) -> Iterator[Jour
 
 
 def _in_store(outcome: Outcome, store: Path) -> Outcome:
-    if not outcome.summary.store:
-        return outcome
-    folder = stored_paths.run_in(store, outcome.summary.store)
-    return replace(outcome, summary=replace(outcome.summary, store=str(folder)))
+    def moved(summary: Summary) -> Summary:
+        return replace(summary, store=summary.store and str(stored_paths.run_in(store, summary.store)))
+
+    return replace(outcome, summary=moved(outcome.summary), others=tuple(map(moved, outcome.others)))
 
 
-def _unfinished(store: Path, night: msgspec.Struct) -> tuple[Path, int] | None:
+def _unfinished(store: Path, night: msgspec.Struct, build: str) -> tuple[Path, int] | None:
     for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night):
+            if _set_in(msgspec.convert(start.night, type(night))) == _set_in(night) and start.build in (build, None):
                 return path.parent, start.seed
     return None
 

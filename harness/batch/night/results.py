@@ -45,7 +45,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         known_file: where the known findings are, relative to the folder of the night.
         new, known: the findings that it lacks, and those that it has.
         absent: the known findings that did not appear, although their versions were tested.
-        untested: the rows that had no run, or of whose runs most could not be judged.
+        untested: the rows that had no run, in which a checker crashed, or of whose runs most could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         rows: of the table.
     """
@@ -96,14 +96,17 @@ def sort_findings(
         hits[sighting.entry.title, repr(sighting.entry), sighting.is_known].append(sighting)
     found: dict[bool, list[Finding]] = {False: [], True: []}
     for (_, _, is_known), seen in sorted(hits.items()):
-        runs, first = {id(each.outcome): each.outcome for each in seen}.values(), seen[0]
+        runs, first = (
+            {(each.outcome.combination, each.outcome.config.seed): each.outcome for each in seen}.values(),
+            seen[0],
+        )
         finding = Finding(
-            **asdict(replace(first.entry, replay=first.outcome.config.command())),
+            **asdict(replace(first.entry, replay=first.outcome.command())),
             hits=len(runs),
             runs=sum(by_row[row] for row in {each.combination for each in runs}),
             example=first.anomaly.summary,
             store=first.outcome.summary.store or "",
-            stores=tuple(each.summary.store or "" for each in runs),
+            stores=tuple(dict.fromkeys(each.outcome.summary.store or "" for each in seen)),
         )
         found[is_known].append(finding)
     absent = [

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.driver import drive, is_cut_short
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import Journal, open_journal
@@ -93,7 +94,8 @@ def run_batch(
             seen.append(outcome)
         return outcome
 
-    with place.pool(store, tell) as pool, open_journal(store, batch.identity, batch.seed) as journal:
+    build = fingerprint(one.config for one in series)
+    with place.pool(store, tell) as pool, open_journal(store, batch.identity, batch.seed, build) as journal:
         tell(journal.greeting())
         seen += journal.outcomes
         done = {(each.combination, each.config.seed) for each in journal.outcomes}
@@ -132,6 +134,7 @@ def results_of(
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, sightings, known)
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
+    crashed = {run.combination for run in outcomes if any(each.has_crashed for each in (run.summary, *run.others))}
     return Results(
         is_finished=is_finished,
         minutes=round(journal.elapsed_s / 60, 1),
@@ -140,7 +143,7 @@ def results_of(
         new=new,
         known=seen,
         absent=absent,
-        untested=sorted(" ".join(row) for row in {*due} - tested),
+        untested=sorted(" ".join(row) for row in ({*due} - tested) | crashed),
         unjudged=why_unjudged(outcomes),
         rows=campaign.rows(sorted(outcomes, key=lambda each: each.combination)),
     )

@@ -55,4 +55,6 @@ def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bo
             entry = Known(*key, note)
         new = Known(*key, place=identity.place, logged=identity.pattern())
         found.append(Sighting(outcome, anomaly, identity, tags_before(anomaly, history), entry or new, bool(entry)))
+    for other in outcome.others:
+        found += sightings_of(Outcome(config, other), known, with_published=with_published)
     return found

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator
+from itertools import pairwise
 
 import msgspec
 
+from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.leaders import statuses
+from kingslayer.history.onset import onset
 from kingslayer.history.op import ENDED, LOG, READY
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
@@ -24,6 +28,9 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         place: the function that raised the alarm.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
+        of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
+            active at most `within_s` before the wrong answer.
+        late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
     """
 
     kinds: tuple[str, ...] = ()
@@ -32,6 +39,10 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     logged: str = ""
     place: str = ""
     after: tuple[str, ...] = ()
+    of_leader: str = ""
+    least_s: float = 0.0
+    within_s: float = 0.0
+    late_renewal: bool = False
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
         """Say whether a run whose faults have these tags can have the signature."""
@@ -48,7 +59,37 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             and self.place in ("", anomaly.place)
             and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
             and self.are_possible(config, tags_before(anomaly, history))
+            and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
+            and (not self.late_renewal or _has_late_renewal(anomaly, history))
         )
+
+    def _follows_fault_of_leader(self, anomaly: Anomaly, history: History) -> bool:
+        wrong = onset(anomaly, history)
+        for fault in (fault for fault in history.faults if has_tag(self.of_leader, _tags(fault))):
+            end_ns = fault.end_ns or wrong.wrong_ns
+            is_near = fault.inject_ns + self.least_s * 1e9 <= min(end_ns, wrong.wrong_ns)
+            if is_near and wrong.wrong_ns <= end_ns + self.within_s * 1e9 and _leaders_hit(fault, end_ns, history):
+                return True
+        return False
+
+
+def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
+    """Return the nodes that a fault hit, and that said that they lead when it began or while it lasted."""
+    told = statuses(history)
+    before = {status.node: status for status in told if status.end_ns <= fault.inject_ns}
+    during = (status for status in told if fault.inject_ns < status.end_ns <= end_ns)
+    leaders = {status.node for status in (*before.values(), *during) if status.role == "leader"}
+    cut = {node for pair in fault.links("unheard").items() for node in (pair[0], *pair[1])}
+    return leaders & {*cut, *fault.nodes_hit(leaders)}
+
+
+def _has_late_renewal(anomaly: Anomaly, history: History) -> bool:
+    lives = (hold.life for held in holds(history, LOCKS).values() for hold in held if hold.key == anomaly.key)
+    return any(
+        later.invocation.index in anomaly.witness and later.end_ns > earlier.begin_ns + life.ttl_ns
+        for life in lives
+        for earlier, later in pairwise(life.renewals)
+    )
 
 
 def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kingslayer import workloads
+from kingslayer.harness.batch.hunt.swarm import swarm
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
@@ -202,11 +203,11 @@ def _fewer_clients(case: Case) -> Iterator[Change]:
 
 
 def _fewer_settings(case: Case) -> Iterator[Change]:
-    """Yield it with the next smaller value of the option `keys`, and without each other option."""
+    """Yield it with the next smaller value of the option `keys`, and without each option that is no promise."""
     options = case.config.options
     if values := workloads.find(case.config.workload)(options).options.get("keys"):
         for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:
             yield Change(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
-    for name in (name for name in options if name != "keys"):
+    for name in (name for name in options if name != "keys" and name in (*swarm().general.varied, "bug")):
         others = {each: value for each, value in options.items() if each != name}
         yield Change(f"without the option {name}={options[name]}", case.changed(options=others))

@@ -53,6 +53,17 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     return [*found, reader.episode(reader.up_to(first, RECENT)), shortened(cut_after(failed, wrong_s))]
 
 
+def as_played(case: Case, history: History) -> Case:
+    """Return a run whose faults waited for the cluster as one with fixed times, which has these waits built in."""
+    began_s = {fault.fault: fault.inject_ns / SECOND_NS for fault in history.faults}
+    lags_s = {step.fault: began_s[step.fault] - step.start_s for step in case.steps if step.fault in began_s}
+    first_s, delay_s, steps = min(lags_s.values(), default=0.0), 0.0, []
+    for step in case.steps:
+        delay_s = max(delay_s, round(lags_s.get(step.fault, first_s) - first_s, 2))
+        steps.append(at(step, step.start_s + delay_s, step.stop_s + delay_s))
+    return Case(case.config, tuple(steps)).changed(time_limit_s=case.config.time_limit_s + math.ceil(delay_s))
+
+
 def cut_after(case: Case, wrong_s: float) -> Case:
     """Return a run without what came well after its anomaly."""
     steps = tuple(step for step in case.steps if step.start_s <= wrong_s)

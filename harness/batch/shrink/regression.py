@@ -117,8 +117,10 @@ def _of_library(name: str, test: Sized, header: str, to: Path) -> str:
 
 import json
 import os
+import shutil
 import subprocess
 import sys
+import uuid
 from pathlib import Path
 
 HERE = Path(__file__).resolve()
@@ -129,8 +131,12 @@ SETTINGS = {python_literal(settings)}
 
 def {name}():
     {_promise(test)}
-    variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".toml"))}})
     for _ in range({test.runs}):
+        store = FOLDER / "store" / f"regression-{{uuid.uuid4().hex[:8]}}"
+        variation = json.dumps(SETTINGS | {{"schedule": str(HERE.with_suffix(".toml")), "store": str(store)}})
         done = subprocess.run(COMMAND, cwd=FOLDER, env=os.environ | {{"{VARIATION}": variation}})
-        assert done.returncode == 0
+        verdicts = {{json.loads(path.read_bytes())["verdict"] for path in store.glob("*/*/verdict.json")}}
+        assert verdicts, f"the check {{SETTINGS['check']}} did not run: was its test skipped, or its class renamed?"
+        assert (verdicts, done.returncode) == ({{"valid"}}, 0)
+        shutil.rmtree(store)
 """

@@ -16,7 +16,7 @@ from kingslayer.harness.batch.place import Place
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink import regression
 from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.batch.shrink.guesses import guesses
+from kingslayer.harness.batch.shrink.guesses import as_played, guesses
 from kingslayer.harness.batch.shrink.result import Sized, evidence, explanation, sized
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Budget, Goal, PoolTrials, check_possible
@@ -129,7 +129,9 @@ def read_failure(path: Path, kind: str | Identity, warn: Callable[[str], None]) 
         kinds = ", ".join(sorted({each.kind for each in summary.anomalies}))
         raise UsageError(f"{path} has no anomaly {str(wanted)!r}", f"choose one of {kinds}")
     began, identity = min(found, key=lambda each: each[0].wrong_ns)
-    case = Case(replace(record.config, nemesis=(), schedule=""), record.schedule.steps)
+    adapts = tuple(key for key in record.config.adapts if key != "time_limit")
+    case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
+    case = as_played(case, history) if record.schedule.waits else case
     return Failure(record.name, case, Goal(identity, min(OK_MIN, summary.ops.ok // 2)), guesses(case, history, began))
 
 

@@ -97,7 +97,7 @@ def test_a_found_anomaly_becomes_a_test():
     test = shrinking.write_test(Path("regressions"), failure, Sized(small, 1, 0), [])
     call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
     assert b"AnomalyFound: double grant" in subprocess.run(call, capture_output=True).stderr
-    (step,) = RunFolder(Path("store/latest")).record().schedule.steps
+    (step,) = RunFolder(*Path("store").glob("regression-*/latest")).record().schedule.steps
     assert (step.params, step.episode) == (small.steps[0].params, 1)
 
 

@@ -23,8 +23,8 @@ ETCD = RunConfig(system="etcd", version="3.5.30", workload="lease")
 
 @pytest.fixture(scope="module")
 def paused(tmp_path_factory):
-    """A history with one pause, which begins after the first event and before the last one."""
-    config = RunConfig(system="memory", nemesis=("pause",), nodes=3, time_limit_s=1, rate=30)
+    """A history with one pause of the leader, which begins after the first event and before the last one."""
+    config = RunConfig(system="memory", nemesis=("pause",), nodes=1, time_limit_s=2, rate=30)
     return session.run(config, tmp_path_factory.mktemp("store"), has_report=False).history
 
 

@@ -1,0 +1,103 @@
+"""A fingerprint of the code that a batch tests. Runs of another build prove nothing, so the batch starts over."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kingslayer.clusters.packages.binaries import sha256
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.options.config import CLUSTER, RunConfig
+
+CODE: Final = (
+    ".py",
+    ".js",
+    ".mjs",
+    ".cjs",
+    ".ts",
+    ".rb",
+    ".lua",
+    ".php",
+    ".pl",
+    ".sh",
+    ".jar",
+    ".class",
+    ".beam",
+    ".so",
+)
+"""A program may load such files from its folder, without any description naming them."""
+FILES_MAX: Final = 20_000
+_WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
+_IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)
+_WRITTEN: Final = b"`kingslayer shrink` wrote this test"
+
+
+def fingerprint(configs: Iterable[RunConfig]) -> str:
+    """Return a hash of the user's files and images that these runs use; empty if they use none."""
+    files: set[Path] = set()
+    images: set[str] = set()
+    configs = list(configs)
+    for config in configs:
+        named = (config.binary, config.upgrade_to, config.schedule, *config.nemesis)
+        files.update(Path(name) for name in named if os.path.isfile(name))
+        images.update(filter(None, [config.image]))
+    for config in {config.system: config for config in configs if config.system not in SYSTEMS}.values():
+        files.update(_of_system(config))
+    digests = []
+    for path in sorted({path.resolve() for path in files if path.is_file()}):
+        with suppress(OSError):  # a server cannot read that file either
+            if path.suffix in (".toml", ".yaml", ".yml"):
+                images.update(_IMAGE.findall(path.read_text(errors="replace")))
+            if not (path.match("test_*.py") and _WRITTEN in path.read_bytes()):
+                digests.append(f"{path.name} {sha256(path)}")
+    digests += map(_image_id, sorted(images))
+    return hashlib.sha256(os.fsencode("\n".join(digests))).hexdigest() if digests else ""
+
+
+def _of_system(config: RunConfig) -> Iterator[Path]:
+    """Yield the description, module or test of a run, the files that it names, and the code around it."""
+    if config.subject == CLUSTER and not config.system.endswith(".toml"):
+        find_system(config.system)
+        source = Path(sys.modules[config.system.partition(":")[0]].__file__ or "").absolute()
+    else:
+        source = Path(config.system.partition("::")[0]).absolute()
+    yield source
+    is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
+    yield from _code_below(Path.cwd() if is_in_project else source.parent)
+    for word in {*_WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ():
+        pattern = re.sub(r"\{\w+\}", "*", word.removeprefix("{here}/"))
+        with suppress(OSError, ValueError, NotImplementedError):  # most words are not paths
+            if program := shutil.which(word) if source.suffix == ".toml" or "/" in word else None:
+                yield Path(program)
+            for path in source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ():
+                yield from _code_below(path) if path.is_dir() else [path] * (path.suffix != ".log")
+
+
+def _code_below(top: Path) -> Iterator[Path]:
+    """Yield scripts, libraries and executables. Hidden folders and virtual environments are left out."""
+    count = 0
+    for folder, folders, names in os.walk(top):
+        if "pyvenv.cfg" in names or "history.jsonl" in names or (count := count + len(names)) > FILES_MAX:
+            folders.clear()
+            continue
+        folders[:] = sorted(name for name in folders if not name.startswith((".", "__pycache__", "node_modules")))
+        paths = (Path(folder, name) for name in names)
+        yield from (path for path in paths if path.suffix in CODE or (not path.suffix and os.access(path, os.X_OK)))
+
+
+def _image_id(name: str) -> str:
+    from kingslayer.clusters.backends import engine  # it loads Docker's client
+
+    try:
+        with engine.connect() as client:
+            return str(client.api.inspect_image(name)["Id"])
+    except Exception:  # the runs say what is wrong with the engine or the image
+        return name
