@@ -27,6 +27,8 @@ from kingslayer.history.verdict import Verdict
 
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
 _ENDS: Final = ("release", "resign", "complete", "fail")
+_NO_TTL: Final = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
+_LATE_END: Final = "An earlier call of unknown outcome may have arrived late and ended the hold"
 _NOTES: Final = {
     "again": "grants to a client that was the holder already, which count as renewals",
     "foreign end": "calls that gave back what their client did not hold, and so may have ended another client's hold",
@@ -42,10 +44,21 @@ class _Details(msgspec.Struct):
 
 @dataclass(slots=True)
 class _Hold(Hold):
-    """A hold with its last renewal, and its time to live; None if that is unknown."""
+    """A hold with its last renewal, and its time to live; None if that is unknown.
+
+    From `doubted_ns` on, an end of unknown outcome that was not sent for this hold may arrive.
+    """
 
     ttl_s: float | None = None
     renewal: Operation | None = None
+    doubted_ns: int = NEVER_COMPLETES
+
+    def undoubted(self) -> _Hold:
+        """Return the part of the hold that no late end can have cut off."""
+        if self.doubted_ns == NEVER_COMPLETES:
+            return self
+        since_ns = max(self.doubted_ns, (self.renewal or self.grant).begin_ns)
+        return replace(self, disturbed_ns=min(self.disturbed_ns, since_ns))
 
     def confirmed(self) -> _Hold:
         """Return the part of the hold that is certain even if it may expire at an unknown time."""
@@ -68,7 +81,8 @@ class OneHolderPerKey:
     Why it is sound: holds conflict as in OneHolder. A hold may end when its client, or a client without a hold, asks
     for its end; or one time to live after its grant or its last renewal was *sent*. A renewal after that time begins a
     new hold. If the time to live is unknown, a hold counts only until its last acknowledged renewal or end, and any
-    later grant to another client makes the verdict unknown.
+    later grant to another client makes the verdict unknown. So does a conflict that needs a late end: one of unknown
+    outcome may arrive during any later hold of its client, or of anybody if its client had none.
 
     Args:
         grant: acquire, campaign or claim.
@@ -88,7 +102,7 @@ class OneHolderPerKey:
             by_key.setdefault(freeze(operation.invocation.key), []).append(operation)
         reader = _Reader(history, self.grant, self.ttl_s)
         found: list[Finding] = []
-        doubts: list[Finding] = []
+        doubts: list[str] = []
         certain = 0
         for operations in by_key.values():
             grants = [each for each in operations if each.answer and each.invocation.f == self.grant]
@@ -100,14 +114,14 @@ class OneHolderPerKey:
             found += wrong_tokens([*_with_tokens(history, grants)])
             if self.at_most_once and len(grants) > 1:
                 found.append(_ran_twice(history, *grants[:2]))
-            elif pair := next(conflicts([hold.confirmed() for hold in holds]), None):
+            elif pair := next(conflicts([hold.confirmed().undoubted() for hold in holds]), None):
                 found.append(self._finding(history, *pair))
             elif not doubts and (pair := next(conflicts(holds), None)):
-                doubts.append(self._finding(history, *pair))
+                is_late = not any(conflicts([hold.undoubted() for hold in holds]))
+                doubts.append(f"{self._finding(history, *pair).summary}. {_LATE_END if is_late else _NO_TTL}")
         notes = [f"{_NOTES[name]}: {count:,}" for name, count in reader.notes.items() if count]
         if doubts and not found:
-            hint = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
-            return Verdict(status="unknown", reasons=(f"{doubts[0].summary}. {hint}", *notes))
+            return Verdict(status="unknown", reasons=(doubts[0], *notes))
         if reader.notes["foreign renewal"] and not found:
             hint = "record the holder as the process of each renewal, or skip all renewals with --rename renew="
             return Verdict(status="unknown", reasons=(*notes, hint))
@@ -146,6 +160,7 @@ class _Reader:
         held: dict[str, _Hold] = {}
         may_hold: set[str] = set()
         foreign: list[Operation] = []
+        unanswered_ns: dict[str, int] = {}
         for operation in operations:
             f, who = operation.invocation.f, operation.who
             if f in _ENDS:
@@ -155,6 +170,8 @@ class _Reader:
                     foreign.append(operation)
                 if operation.answer:
                     may_hold.discard(who)
+                elif operation.outcome != "fail":
+                    unanswered_ns.setdefault(who, operation.begin_ns)
             elif f == "submit" or operation.outcome == "fail":
                 continue
             elif holds and who not in self._askers and who not in held:  # such as a watchdog thread
@@ -162,11 +179,13 @@ class _Reader:
             else:
                 may_hold.add(who)
                 if hold := self._granted(operation, held.get(who)):
-                    held[who] = hold
+                    held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
                     holds.append(hold)
         self.notes["foreign end"] += len(foreign)
-        at = 0
+        doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
+        at, foreign = 0, [each for each in foreign if each.answer]
         for hold in holds:
+            hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
             while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
                 at += 1
             hold.disturbed_ns = foreign[at].begin_ns if at < len(foreign) else NEVER_COMPLETES

@@ -84,6 +84,7 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         calls, ends = calls[is_answer], ends[is_answer]
         answers = [records.outputs.get(row, items[records.value[row]]) for row in ends.tolist()]
         reader = _Answers(f, answers, renames, records.has_types, model)
+        reader.may_be_terms &= "term" not in records.fields
         for call, end, answer in zip(calls.tolist(), ends.tolist(), answers, strict=True):
             outcome = reader.outcome(answer, items[records.value[call]])
             if not outcome:
@@ -103,6 +104,7 @@ class _Answers:
 
     Attributes:
         are_codes: the numbers are return codes, and not tokens.
+        may_be_terms: but they may as well be one term that was won twice.
     """
 
     def __init__(self, f: str, answers: Sequence[Any], renames: Renames, has_types: bool, model: str) -> None:
@@ -114,7 +116,9 @@ class _Answers:
         numbers = {number for word in self._words if (number := integer(word)) is not None}
         self._has_tokens = (model, f) in (("fenced-mutex", "acquire"), ("task", "claim"), ("election", "campaign"))
         self._has_permits = model.startswith("semaphore")
-        self.are_codes = (numbers <= {-1, 0, 1} or numbers <= _HTTP) and not (self._has_tokens or self._has_permits)
+        like_codes = numbers <= {-1, 0, 1} or numbers <= _HTTP
+        self.may_be_terms = f == "campaign" and like_codes and any(self._words[str(each)] > 1 for each in numbers)
+        self.are_codes = self.may_be_terms or (like_codes and not (self._has_tokens or self._has_permits))
 
     def outcome(self, answer: Any, asked: Any) -> str:
         """Return ok, fail or info; "" if the user must decide."""
@@ -147,6 +151,8 @@ class _Answers:
             return bool(self._has_types or is_echo or token_in(answer) or (is_filled and self._f != "cas"))
         if (number := integer(answer)) is None:
             return (self._has_types or is_echo) and not (self._has_yes or _UNCLEAR.fullmatch(_word(answer)))
+        if self.may_be_terms:
+            return False
         if number <= 0:
             return self._has_types and number == 0 and (self._has_tokens or is_echo or not self.are_codes)
         if self.are_codes:
@@ -163,5 +169,7 @@ def _ambiguous(records: Records, row: int, f: str, answer: Any) -> HistoryError:
         hint += f". The name {ANY_ANSWER} stands for all other ambiguous answers"
     if f == "claim":
         hint += ". If the answer names the task, add --rename output=key"
+    if f == "campaign" and integer(answer) is not None:
+        hint += f". If the answer is the term, add {command_line(['--rename', f'{records.value_names[1]}=term'])}"
     shown = cut(json.dumps(answer, ensure_ascii=False))
     return records.place(row).error(f"the {f} returned {shown}, so it is unclear whether it took effect", hint)

@@ -210,6 +210,8 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
                 reason = f'the field "{written}" is {cut(repr(value))}, which is not a duration'
                 raise records.place(call).error(reason, f"write it like 30s, or add {_rename(written, '')}")
             _require_unit(records, written)
+            if records.fs[records.f[call]] == "renew":  # 0 says that the lease is over, as in etcd and SQS
+                return length_s
             return length_s or None  # many libraries write 0 for their default
     return None
 
@@ -217,6 +219,34 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
 def _require_unit(records: Records, field: str) -> None:
     if not records.unit_ns and records.time_form == NUMBER:
         set_unit(records, "", f'the field "{field}"')
+
+
+def refuse_missing_keys(records: Records, invoked: Rows, keys: NDArray[np.int32]) -> None:
+    """Raise HistoryError if all grants have a key, but a call that renews or ends a hold has none."""
+    granted = keys[records.named(invoked, "acquire", "campaign")]
+    rows = invoked[records.named(invoked, "renew", "release", "resign") & (keys == NULL)]
+    if len(rows) and len(granted) and np.all(granted != NULL):
+        reason = f"the {records.fs[records.f[rows[0]]]} has no key, so it is unclear which hold it is about"
+        hint = "fill in its key. If there is only one lock or election, leave out all keys, as with --rename key="
+        raise records.place(rows[0]).error(reason, hint)
+
+
+def namesakes(records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> tuple[str, ...]:
+    """Return a gap in the evidence if a client gets in one file what it has not given back in another."""
+    if not records.path_of(0):
+        return ()
+    is_grant = records.named(invoked, "acquire", "campaign", "claim") & records.are_ok(completed)
+    chosen = np.flatnonzero(is_grant | records.named(invoked, "release", "resign", "fail"))
+    held: dict[tuple[int, int], str] = {}
+    for at in chosen[np.argsort(records.time[invoked[chosen]], kind="stable")].tolist():
+        process, path = int(records.process[invoked[at]]), records.path_of(int(invoked[at]))
+        if not is_grant[at]:
+            held.pop((process, int(keys[at])), None)
+        elif (first := held.setdefault((process, int(keys[at])), path)) != path:
+            reason = f"the client {cut(records.clients[process])} got in {path} what it had not given back in {first}"
+            hint = "If each file is a client of its own, add --rename process=; if it is one client, join its files"
+            return (f"{reason}. {hint}",)
+    return ()
 
 
 def lock_name_doubt(records: Records, invoked: Rows, model: str) -> HistoryError | None:

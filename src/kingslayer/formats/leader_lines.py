@@ -25,7 +25,10 @@ _TERM: Final = re.compile(r"""\bterm[\\"]*[=: ][ \\"]*([0-9]{1,19})""")
 _ADDRESS: Final = re.compile(r"Node at (?!\[::\]|0\.0\.0\.0|:)(\S+) \[")  # all servers may listen on a wildcard
 _CONTAINER: Final = re.compile(r"([a-z][\w.-]*[0-9]) +\| |\[(pod/[^\]]+)\] ")  # docker compose, kubectl logs --prefix
 _RAFT_GROUP: Final = re.compile(
-    r"""\b(?:group|partition|range|region|shard)(?:[_-]?[iI][dD])?[\\"]*[=:][ \\"]*([0-9]+)|,r([0-9]+)/[0-9]"""
+    r"""\b(?:raft[_-]?)?(?:group|partition|range|region|shard)(?:[_-]?id)?[\\"]*[=:][ \\"]*([0-9][\w-]*)"""
+    r"|,r([0-9]+)/[0-9]"  # a region with a name is a place, so only the following may have names
+    r"""|(?<![\w-])(?:raft[_-]?)?(?:group|partition|shard)(?:[_-]?(?:id|name))?(?:=|\\*": ?)[\\"]*([\w./-]+)""",
+    re.IGNORECASE,
 )
 
 
@@ -109,7 +112,7 @@ class LeaderLines:
         line = line.replace("\\t", " ")  # Docker's JSON logs escape the tab before a node's id
         if not (match := _ETCD.search(line) or _HASHICORP.search(line)):
             return None
-        key = (group[1] or group[2]) if (group := _RAFT_GROUP.search(line)) else None
+        key = (group[1] or group[2] or group[3]) if (group := _RAFT_GROUP.search(line)) else None
         if match.re is _ETCD:
             return Elected(number, int(match["term"]), match["leader"] or match["node"], match["node"], key)
         return self._by_hashicorp(number, line, (match[1] or "won").lower(), key)

@@ -125,6 +125,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     _lengthen_reads(records)
     _complete(records, invoked, completed)
     doubt = _take_grants(records, invoked, completed, keys, reading)
+    gaps = grants.namesakes(records, invoked, completed, keys) if reading.model in grants.OPERATIONS else ()
     take_marks(records, invoked, completed, reading.model)
     is_of_knossos = reading.nil_is_unknown and not records.has_spans and np.all(records.key[invoked] == ABSENT)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if is_of_knossos else 0
@@ -138,7 +139,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
         order = np.append(np.arange(count, len(records)), order)
     history = _history(records, order, invoked, completed, keys)
     return Imported(
-        history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads, doubt=doubt
+        history, name, reading.failed_cas_compares, remarks=tuple(remarks), nil_reads=nil_reads, gaps=gaps, doubt=doubt
     )
 
 
@@ -176,6 +177,7 @@ def _take_grants(
     elif of_name:  # with all locks as one, a release would also hide anomalies
         raise of_name
     else:
+        grants.refuse_missing_keys(records, invoked, keys)
         grants.take_details(records, invoked, completed, model)
     as_written = replace(records, value=values, f=records.f.copy())
     return lambda: of_name or next(grants.field_doubts(as_written, invoked, completed, model, reading.has_ttl), None)

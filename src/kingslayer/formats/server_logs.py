@@ -66,6 +66,15 @@ def status_event(index: int, time_ns: int, path: str, found: Elected) -> Op:
     return Op(index, time_ns, f"{STATUS}:{found.node}", "ok", STATUS, found.node, found.key, value)
 
 
+def _refuse_two_names(lines: Sequence[Elected], files: set[str], patterns: Sequence[re.Pattern[str]]) -> None:
+    """Raise HistoryError if a term's leader is known by its file and by a name. Both may be the same server."""
+    by_file = {(each.key, each.term): each.leader for each in lines if each.leader in files}
+    for each in lines if patterns else ():
+        if each.leader not in files and (file := by_file.get((each.key, each.term))):
+            reason = f"{file}: its server led term {each.term}, but no pattern says whether it is {cut(each.leader)}"
+            raise HistoryError(reason, "give each --pattern the group `leader` or `node`, or check with one at a time")
+
+
 def read_server_logs(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pattern[str]] = ()) -> Imported:
     """Return who led which term.
 
@@ -94,6 +103,7 @@ def read_server_logs(logs: Mapping[str, Iterable[str]], patterns: Sequence[re.Pa
     if not terms.count:
         what = "matches --pattern" if patterns else "gives a term and its leader as etcd's or hashicorp's Raft does"
         raise HistoryError(f"{names}: no line {what}", gaps[0] if gaps else _NO_MATCH)
+    _refuse_two_names([found for _, found in terms.kept.values()], {*servers.values()}, patterns)
     if len({*servers.values()}) == 1 and not has_names:
         gaps.append(
             "the lines name no server, so one log cannot show a second leader: give one file for each server, or a "

@@ -81,6 +81,9 @@ OWN = r"--pattern 'p(?<key>\d) won (?P<term>\d+)'"
         ("", ['{"@message":"election won","tally":2,"term":4}', "raft: election won: term=4 tally=2"], TWO),
         ("", ["election won: term=4", "election won: tally=2"], "unknown"),
         ("", ["a became leader at term 1\nb became leader at term 12\nb became leader at term 1"], "valid"),
+        ("", ["group=meta a became leader at term 2", "group=data b became leader at term 2"], "valid"),
+        ("", ["raft_group=1 a became leader at term 2", "raft_group=2 b became leader at term 2"], "valid"),
+        ("", ["region=east a became leader at term 2", "region=west b became leader at term 2"], TWO),
         ("", ["shard=1 a became leader at term 2\nshard=2 b became leader at term 2"], "valid"),
     ],
 )
@@ -113,6 +116,7 @@ def test_statuses_prove_two_leaders_if_they_are_atomic(result):
         ("lock", "", "a acquire 1; b acquire {}; admin release 3", 4, 2, "unknown"),
         ("lock", "ttl", "a acquire 1 3; b acquire {} 3", 41, 3, "double grant"),
         ("lock", "ttl_ms", "a acquire 1 3000; a renew 3 {}; b acquire 5 3000", 1000, 3000, "double grant"),
+        ("lock", "ttl_s", "a acquire 1 3; a keepalive 5 {}; b acquire 6 3", 0, 3, "double grant"),
         ("lock", "expires", "a acquire 1 {}; b acquire 5 9", 4, 6, "double grant"),
         ("lock --ttl 3s", "output", "a acquire 1; a renew 3 {}; b acquire 5", "timeout", "ok", "double grant"),
         ("lock --ttl 3s", "", "a acquire 1; b acquire 5; a renew {}", 9, 6, "double grant"),
@@ -224,6 +228,45 @@ def test_files_are_one_history_with_a_tolerance(result, wording):
     assert result("lock --tolerance 4s", *files) == "valid"
     assert result("mutex --tolerance 0.5", *files) == result("lock --tolerance 3s", *files) == "double grant"
     wording(result.last["anomalies"][0]["summary"], "main", "n2.log")
+
+
+def test_one_name_in_two_files_hides_no_second_holder(result):
+    """The first client wrote nothing after its grant."""
+    args, files = "lock --ttl 9s --tolerance 0", (table("main acquire 1"), table("main acquire 4"))
+    assert result(args, *files) == "unknown"
+    assert result(f"{args} --rename process=", *files) == "double grant"
+    assert result(args, table("main acquire 1; main release 2"), files[1]) == "valid"
+
+
+@pytest.mark.parametrize("who", ["a", "admin"])
+def test_a_release_of_unknown_outcome_may_arrive_late(result, who):
+    """It neither accuses nor acquits, unless a renewal shows that the hold went on."""
+    rows = f"a acquire 1; {who} release 2 timeout; a acquire 3; b acquire 5"
+    assert result("lock --ttl 9s", table(rows, "output")) == "unknown"
+    assert result("lock --ttl 9s", table(f"{rows}; a renew 6", "output")) == "double grant"
+
+
+@pytest.mark.parametrize("code", [1, 200])
+def test_a_return_code_is_not_taken_for_a_term(result, code):
+    """The user says which it is."""
+    text = table(f"a campaign 1 {code}; a resign 2; b campaign 3 {code}", "output")
+    with pytest.raises(HistoryError):
+        result("election", text)
+    assert [result(f"election --rename {pair}", text) for pair in (f"{code}=ok", "output=term")] == ["valid", TWO]
+
+
+def test_a_release_needs_a_key_if_the_grants_have_one(result):
+    """Otherwise it would end no hold."""
+    text = table("a acquire 1 x; a release 2; b acquire 3 x", "key")
+    with pytest.raises(HistoryError):
+        result("lock --ttl 9s", text)
+    assert result("lock --ttl 9s --rename key=", text) == "valid"
+
+
+def test_a_file_and_a_name_are_not_two_leaders(result):
+    """The follower names the server that wrote the first file."""
+    with pytest.raises(HistoryError):
+        result("election --pattern 'won (?<term>3)' --pattern '(?<leader>n1) leads (?<term>3)'", "won 3", "n1 leads 3")
 
 
 def test_text_logs_of_clients(result):
