@@ -25,6 +25,10 @@ class NothingToHit(FaultError):
     """A node did not run before the fault."""
 
 
+class FaultLost(FaultError):
+    """A heal has found that its fault ended too early. Another attempt at the heal would hide that."""
+
+
 async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, *, looks_max: int = LOOKS_MAX) -> int:
     """Look until there are no objections.
 

@@ -17,6 +17,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import FaultLost
 from kingslayer.nemesis.schedule.moments import Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
@@ -213,8 +214,8 @@ class Nemesis:
         try:
             evidence = await active.fault.heal()
         except ClusterError as error:  # on a busy machine, a step of the heal may have timed out
-            if Effect.REPLACES_NODE in active.effects:  # a change of members has had its retries
-                raise
+            if isinstance(error, FaultLost) or Effect.REPLACES_NODE in active.effects:
+                raise  # a change of members has had its retries
             evidence = await active.fault.heal() | {"first_attempt": error.message}
         del self._active[number]
         self.log_sizes += evidence.get("logs", {}).items()

@@ -136,6 +136,7 @@ class Skew:
         self._params = params
         self._hit = params.nodes
         self._verified = False
+        self._losses: list[str] = []  # kept until a heal gets far enough to report them
 
     async def inject(self) -> dict[str, Any]:
         """Skew the clocks. A server that is dead now sees the skew from its start on."""
@@ -174,10 +175,12 @@ class Skew:
             await asyncio.sleep(measure.PAUSE_S)  # a server that was just started is not skewed at once
             last = await self._clocks()
         self._verified = False
+        self._losses += lost
         await every((nodes[name].clock.restore() for name in self._hit), "could not restore the clocks")
         evidence = await self._measure(skewed=False)
+        lost, self._losses = self._losses, []
         if lost:
-            raise FaultError(f"the clock skew was lost before the fault was healed: {'; '.join(lost)}", HINT)
+            raise measure.FaultLost(f"the clock skew was lost before the fault was healed: {'; '.join(lost)}", HINT)
         return {"last_ms": _offsets(last, self._params.clocks[0])} | evidence
 
     async def _measure(self, *, skewed: bool) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import (
+    FaultLost,
     every,
     log_sizes,
     require_running,
@@ -168,7 +169,6 @@ class Process:
             loop.cancel()
         ends = await asyncio.gather(*self._loops, return_exceptions=True)
         failed = [end for end in ends if isinstance(end, Exception)]
-        self._loops = []
         rounds = await self._counts()
         if self._params.share:
             await every(
@@ -183,8 +183,9 @@ class Process:
         # A server that has survived a limit of its memory may fail of it at any later time.
         evidence = await self._log_sizes([name for name in self._hit if before[name] == "dead"])
         evidence |= await restart_dead(self._cluster, self._hit)
+        self._loops = []
         if failed:
-            raise FaultError(f"the crash loop ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
+            raise FaultLost(f"the crash loop ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
         became = {"became": before} if self._params.action == "memory" else {}
         return evidence | became | ({"rounds": rounds} if rounds else {})
 
