@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -40,21 +41,22 @@ class _Range(msgspec.Struct):
 
 
 async def digest_of(post: Callable[[str, Mapping[str, Any]], Awaitable[bytes]], at: Any) -> NodeDigest:
-    """Return etcd's hash of all changes up to a revision; after a compaction, a hash of the keys at that revision.
+    """Return etcd's hash of all changes up to a revision; if it has none, a hash of the keys at that revision.
 
     After a compaction, equal members may have different hashes of their changes (etcd issue 18337). The two kinds of
     digests have different `at`, so they are never compared with each other.
 
     Raises:
-        OSError: the member does not have that revision, or its version is too old to tell.
+        OSError: the member does not have that revision.
         OpError: it does not answer.
     """
     wanted = 0 if at is None else at["revision"]
     if at is None or "compacted" not in at:
-        reply = await post("maintenance/hashkv", {"revision": str(wanted)})  # "hash" takes no revision
-        found = msgspec.json.decode(reply, type=_Hash)
-        if int(found.compact_revision) <= 0:
-            return NodeDigest({"revision": wanted or int(found.header.revision)}, f"{found.hash:08x}")
+        with suppress(OSError):  # the gateway of etcd 3.4 lacks this call
+            reply = await post("maintenance/hashkv", {"revision": str(wanted)})  # "hash" takes no revision
+            found = msgspec.json.decode(reply, type=_Hash)
+            if int(found.compact_revision) <= 0:
+                return NodeDigest({"revision": wanted or int(found.header.revision)}, f"{found.hash:08x}")
     reply = await post("kv/range", _ALL_KEYS | {"revision": str(wanted), "serializable": True})
     keys = msgspec.json.decode(reply, type=_Range)
     digest = hashlib.sha256(msgspec.json.encode(keys.kvs)).hexdigest()[:8]
