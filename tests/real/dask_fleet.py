@@ -13,6 +13,7 @@ from typing import NamedTuple
 import distributed
 
 from kingslayer.clusters.packages import images
+from tests.real.waiting import until_now
 from tests.source import ROOT
 
 _RIGHTS = ("--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--security-opt=apparmor=unconfined")
@@ -42,8 +43,11 @@ class Fleet(NamedTuple):
     containers: list[str]
 
     def kill(self, number: int) -> None:
-        """Kill a container."""
+        """Kill a container. If it is a worker's, wait until the scheduler misses it."""
         subprocess.run(["docker", "kill", self.containers[number]], capture_output=True, check=True)
+        if number:
+            with distributed.Client(self.address) as client:
+                until_now(lambda: len(client.nthreads()) < len(self.containers) - 1, "the worker is missed", 400)
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 from pathlib import Path
 
@@ -33,7 +34,11 @@ def night_with_kill(folder: Path, running: Fleet, victim: int) -> tuple[int, str
         for line in night.stderr:
             said += line
             if line.startswith("3/7 "):
-                running.kill(victim)
+                night.send_signal(signal.SIGSTOP)  # or it might end before the kill has had its effect
+                try:
+                    running.kill(victim)
+                finally:
+                    night.send_signal(signal.SIGCONT)
     return night.returncode, said
 
 

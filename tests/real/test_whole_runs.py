@@ -36,6 +36,14 @@ def kingslayer(folder: Path, *words: str, code: int = 0) -> subprocess.Completed
     return done
 
 
+def checked_as_interrupted(folder: Path) -> dict:
+    """Check the latest run, which has no end: what it has is right, and is not enough."""
+    summary = json.loads(kingslayer(folder, "check", "store/latest", "--json", code=3).stdout)
+    assert summary["cause"] == "interrupted"
+    assert ("linearizable", "passed") in [(check["name"], check["result"]) for check in summary["checks"]]
+    return summary
+
+
 @contextmanager
 def running(folder: Path, backend: str) -> Iterator[subprocess.Popen[bytes]]:
     """Start a run, and wait until much has succeeded and a fault is on; kill it at the end."""
@@ -79,8 +87,7 @@ def test_what_kill_9_leaves_checks_and_is_cleaned_away(tmp_path: Path) -> None:
         run.wait()
     kingslayer(tmp_path, "clean")
     assert remains(run_id) == []
-    summary = json.loads(kingslayer(tmp_path, "check", "store/latest", "--json").stdout)
-    assert summary["verdict"] == "valid"
+    summary = checked_as_interrupted(tmp_path)
     assert summary["ops"]["ok"] > 100
     kingslayer(tmp_path, "report", "store/latest")
 
@@ -93,7 +100,7 @@ def test_kill_9_leaves_nothing_in_namespaces(tmp_path: Path) -> None:
         run.kill()
         run.wait()
         until_now(lambda: not servers_on_host(tmp_path), "no server is left")
-    assert json.loads(kingslayer(tmp_path, "check", "store/latest", "--json").stdout)["verdict"] == "valid"
+    checked_as_interrupted(tmp_path)
     assert "removed folder" in kingslayer(tmp_path, "clean").stdout
     assert not list(tmp_path.glob("kingslayer/runs/*/"))
 
@@ -108,7 +115,7 @@ def test_an_early_stop_heals_and_checks(tmp_path: Path, backend_name: str, numbe
         assert run.wait(timeout=60) == 130
     summary, history = latest(tmp_path).summary(), latest(tmp_path).history()
     assert summary is not None
-    assert summary.verdict == "valid"
+    assert (summary.verdict, summary.cause) == ("unknown", "interrupted")
     assert all(fault.verified for fault in summary.faults)
     assert [op.type for op in history.events if op.process == NEMESIS][-1] == "ok"
     assert not servers_on_host(tmp_path)
@@ -138,6 +145,5 @@ def test_a_full_disk_ends_the_run_with_one_error(tmp_path: Path) -> None:
     assert done.returncode == 4, done.stderr
     assert gives(done.stderr, "File too large", "write")
     assert "Traceback" not in done.stderr
-    summary = json.loads(kingslayer(tmp_path, "check", "store/latest", "--json").stdout)
-    assert summary["verdict"] == "valid"
+    summary = checked_as_interrupted(tmp_path)
     assert summary["ops"]["ok"] > 100

@@ -182,11 +182,11 @@ def test_whatever_a_method_raises_at_the_boot_is_its_authors_error(
     assert gives(caught.value, f"Rude.{rude}", f"{error.__name__}: 0", "rude_system.py")
 
 
-@pytest.mark.parametrize(("method", "verdict"), [("status", "error"), ("open", "unknown"), ("read", "unknown")])
+@pytest.mark.parametrize(("method", "verdict"), [("status", "error"), ("open", "valid"), ("read", "unknown")])
 def test_a_method_that_calls_exit_later_does_not_end_the_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str, verdict: str
 ) -> None:
-    """There is a verdict, and it names the exception with its line."""
+    """There is a verdict, and it names the exception with its line. Clients that are open do the final reads."""
     summary = rudely(monkeypatch, tmp_path, method, SystemExit, calls=12)
     assert summary.verdict == verdict
     assert f"{method} raised SystemExit: 0 at rude_system.py:" in f"{summary.error} {summary.reasons}"
