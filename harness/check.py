@@ -43,8 +43,10 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
-_TIMELESS: Final = ("two leaders in one term", "job ran twice", "value never written")
+_TIMELESS: Final = ("two leaders in one term", "job ran twice")
 """No clock and no expiry explains these anomalies."""
+_CERTAIN: Final = ("value never written",)
+"""Neither does a refusal or a key that was overlooked."""
 _MISSING: Final = ("comments", "sequential")
 """Models of elle-cli that kingslayer lacks."""
 
@@ -141,11 +143,13 @@ def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Sum
         HistoryError: the answer to such a question may explain all anomalies.
     """
     anomalies, notes, named = summary.anomalies, [*source.gaps], source.history.with_names
-    if anomalies and (doubt := source.doubt()):
-        if not (certain := [each for each in anomalies if each.kind in _TIMELESS]):
+    if anomalies and (doubt := source.doubt(True)):
+        other = source.doubt(False)
+        doubt, kinds = (other, _CERTAIN) if other else (doubt, (*_CERTAIN, *_TIMELESS))
+        if not (certain := [each for each in anomalies if each.kind in kinds]):
             raise HistoryError(f'{doubt.message}. That may explain the anomaly "{anomalies[0].kind}"', doubt.hint)
         anomalies = (*certain,)
-    elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt()):
+    elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt(True)):
         notes.append(f"{doubt.message}: {doubt.hint}")
     if summary.verdict == "valid" and source.gaps:
         summary = _unproved(summary, "; ".join(source.gaps), summary.reasons)

@@ -7,9 +7,11 @@ Only a grant and its end are required: `acquire` and `release`, `campaign` and `
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import accumulate
 from typing import Any, Final
 
 import msgspec
@@ -28,7 +30,10 @@ from kingslayer.history.verdict import Verdict
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
 _ENDS: Final = ("release", "resign", "complete", "fail")
 _NO_TTL: Final = "If holds expire, give their time to live, as in --ttl 30s; if they do not, add --ttl never"
-_LATE_END: Final = "An earlier call of unknown outcome may have arrived late and ended the hold"
+_LATE_END: Final = (
+    "The hold may have been ended by a client that was refused and gave it back anyway, or by a late call of unknown "
+    "outcome. If such a call changed nothing, remove it from the file"
+)
 _NOTES: Final = {
     "again": "grants to a client that was the holder already, which count as renewals",
     "foreign end": "calls that gave back what their client did not hold, and so may have ended another client's hold",
@@ -46,7 +51,7 @@ class _Details(msgspec.Struct):
 class _Hold(Hold):
     """A hold with its last renewal, and its time to live; None if that is unknown.
 
-    From `doubted_ns` on, an end of unknown outcome that was not sent for this hold may arrive.
+    From `doubted_ns` on, an end that was not sent for this hold may arrive: of unknown outcome, or after a refusal.
     """
 
     ttl_s: float | None = None
@@ -60,11 +65,15 @@ class _Hold(Hold):
         since_ns = max(self.doubted_ns, (self.renewal or self.grant).begin_ns)
         return replace(self, disturbed_ns=min(self.disturbed_ns, since_ns))
 
-    def confirmed(self) -> _Hold:
-        """Return the part of the hold that is certain even if it may expire at an unknown time."""
-        if self.ttl_s is not None or (self.ending and self.ending.answer):
+    def confirmed(self, *, with_completion: bool = False) -> _Hold:
+        """Return the part of the hold that is certain even if it may expire at an unknown time.
+
+        Its end confirms nothing, because applications also log one after the hold has expired.
+        """
+        if self.ttl_s is not None:
             return self
-        return replace(self, alive_ns=(self.renewal or self.grant).begin_ns)
+        ending = self.ending if with_completion else None
+        return replace(self, alive_ns=(self.renewal or self.grant).begin_ns, ending=ending)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,9 +89,10 @@ class OneHolderPerKey:
 
     Why it is sound: holds conflict as in OneHolder. A hold may end when its client, or a client without a hold, asks
     for its end; or one time to live after its grant or its last renewal was *sent*. A renewal after that time begins a
-    new hold. If the time to live is unknown, a hold counts only until its last acknowledged renewal or end, and any
+    new hold. If the time to live is unknown, a hold counts only until its last acknowledged renewal, and any
     later grant to another client makes the verdict unknown. So does a conflict that needs a late end: one of unknown
-    outcome may arrive during any later hold of its client, or of anybody if its client had none.
+    outcome may arrive during any later hold of its client, or of anybody if its client had none. The end of a
+    client that was refused is as doubtful, until the holder renews. A completed task is never handed out again.
 
     Args:
         grant: acquire, campaign or claim.
@@ -114,7 +124,7 @@ class OneHolderPerKey:
             found += wrong_tokens([*_with_tokens(history, grants)])
             if self.at_most_once and len(grants) > 1:
                 found.append(_ran_twice(history, *grants[:2]))
-            elif pair := next(conflicts([hold.confirmed().undoubted() for hold in holds]), None):
+            elif pair := _certain_conflict(holds):
                 found.append(self._finding(history, *pair))
             elif not doubts and (pair := next(conflicts(holds), None)):
                 is_late = not any(conflicts([hold.undoubted() for hold in holds]))
@@ -160,6 +170,8 @@ class _Reader:
         held: dict[str, _Hold] = {}
         may_hold: set[str] = set()
         foreign: list[Operation] = []
+        refused: set[str] = set()
+        after_refusal: list[Operation] = []
         unanswered_ns: dict[str, int] = {}
         for operation in operations:
             f, who = operation.invocation.f, operation.who
@@ -167,21 +179,24 @@ class _Reader:
                 if hold := held.pop(who, None):
                     hold.ending = operation
                 if who not in may_hold and operation.outcome != "fail":
-                    foreign.append(operation)
+                    (after_refusal if who in refused and operation.answer else foreign).append(operation)
                 if operation.answer:
                     may_hold.discard(who)
                 elif operation.outcome != "fail":
                     unanswered_ns.setdefault(who, operation.begin_ns)
             elif f == "submit" or operation.outcome == "fail":
-                continue
+                if f == self._grant:
+                    refused.add(who)
             elif holds and who not in self._askers and who not in held:  # such as a watchdog thread
                 self.notes["foreign renewal"] += 1
             else:
                 may_hold.add(who)
+                refused.discard(who)
                 if hold := self._granted(operation, held.get(who)):
                     held[who], hold.doubted_ns = hold, unanswered_ns.get(who, NEVER_COMPLETES)
                     holds.append(hold)
-        self.notes["foreign end"] += len(foreign)
+        self.notes["foreign end"] += len(foreign) + len(after_refusal)
+        _doubt(holds, after_refusal)
         doubted_ns = next((each.begin_ns for each in foreign if not each.answer), NEVER_COMPLETES)
         at, foreign = 0, [each for each in foreign if each.answer]
         for hold in holds:
@@ -211,6 +226,23 @@ class _Reader:
             self.notes["again"] += operation.begin_ns < hold.expiry_ns
             hold.expiry_ns = min(hold.expiry_ns, operation.begin_ns)
         return _Hold(operation, expiry_ns, ttl_s=ttl_s)
+
+
+def _doubt(holds: Sequence[_Hold], ends: Sequence[Operation]) -> None:
+    """Doubt each hold from the first of these ends that may have come after its grant and its last renewal."""
+    latest_ns = [*accumulate((each.end_ns for each in ends), max)]
+    for hold in holds:
+        if (at := bisect_left(latest_ns, (hold.renewal or hold.grant).begin_ns)) < len(ends):
+            hold.doubted_ns = min(hold.doubted_ns, ends[at].begin_ns)
+
+
+def _certain_conflict(holds: Sequence[_Hold]) -> tuple[Hold, Hold] | None:
+    """Return two holds whose conflict neither an unknown time to live nor a doubtful end explains."""
+    pair = next(conflicts([hold.confirmed().undoubted() for hold in holds]), None)
+    if pair or not any(hold.completion for hold in holds):
+        return pair
+    pairs = conflicts([hold.confirmed(with_completion=True).undoubted() for hold in holds])
+    return next(((first, second) for first, second in pairs if first.completion_before(second)), None)
 
 
 def _details(history: History, operation: Operation) -> _Details:

@@ -46,6 +46,11 @@ def meaning(answer: Any) -> str:
     return next((outcome for outcome, words in _MEANINGS.items() if words.fullmatch(word)), "")
 
 
+def may_be_name(value: Any) -> bool:
+    """Return whether a value is a refusal that is short enough to be the name of a lock or a client."""
+    return type(value) is str and plain(value) in ("f", "n", "no")
+
+
 def _essence(answer: Any) -> Any:
     """Return the part of an answer that tells its outcome."""
     if isinstance(answer, list) and answer and type(answer[0]) is bool:
@@ -71,11 +76,13 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         HistoryError: an answer is ambiguous.
     """
     ok, items = records.are_ok(completed), records.values.items
+    names = _names(records, invoked[ok])
     for f in (f for f in records.fs if f in (*MAY_REFUSE, *GIVES)):
         named = ok & records.named(invoked, f)
         calls, ends = invoked[named], completed[named]
         asked, told = records.value[calls], records.value[ends]
         is_answer = (told != asked) | (told == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
+        is_answer &= ~((told == asked) & np.isin(told, names))
         if not (records.outputs or np.any(is_answer & (told != NULL))):
             continue
         is_answer |= np.isin(ends, [*records.outputs])
@@ -85,6 +92,8 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         answers = [records.outputs.get(row, items[records.value[row]]) for row in ends.tolist()]
         reader = _Answers(f, answers, renames, records.has_types, model)
         reader.may_be_terms &= "term" not in records.fields
+        if f in GIVES and records.has_types:
+            reader.written = _written(records, invoked)
         for call, end, answer in zip(calls.tolist(), ends.tolist(), answers, strict=True):
             outcome = reader.outcome(answer, items[records.value[call]])
             if not outcome:
@@ -96,6 +105,40 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
                 records.value[end] = NULL  # or it would count as a token
 
 
+def _names(records: Records, calls: Rows) -> list[int]:
+    """Return the values such as `n` that the file shows to be arguments of grants, and not their answers."""
+    items, values = records.values.items, records.value
+    grants = calls[records.named(calls, "acquire", "lock", "campaign")]
+    given, returned = {*values[grants].tolist()}, values[calls[records.named(calls, "release", "unlock", "resign")]]
+
+    def is_name(number: int) -> bool:
+        clients = {records.clients.get(each) for each in records.process[grants[values[grants] == number]].tolist()}
+        is_only_lock = len(given) == 1 and (records.has_types or number in returned)
+        return is_only_lock or "output" in records.fields or clients == {items[number]}
+
+    return [number for number in given if may_be_name(items[number]) and is_name(number)]
+
+
+def _written(records: Records, invoked: Rows) -> set[str]:
+    """Return the words that some write or cas gave as the new value."""
+    words = set()
+    for number in {*records.value[invoked[records.named(invoked, *GIVES, "cas")]].tolist()}:
+        value = records.values.items[number]
+        while isinstance(value, list) and value:  # [key value] or [old new]
+            value = value[-1]
+        if type(value) is str:
+            words.add(value)
+    return words
+
+
+def _is_replaced(answer: Any, asked: Any) -> bool:
+    """Return whether an answer is the old value in the argument of a cas: [old new] or [key [old new]]."""
+    if not (isinstance(asked, list) and asked):
+        return False
+    has_key = isinstance(asked[-1], list) and len(asked[-1]) == 2 and not isinstance(asked[0], list | None)
+    return json.dumps(asked[-1][0] if has_key else asked[0]) == json.dumps(answer)
+
+
 class _Answers:
     """The answers to one kind of operation. Each is read in the light of the others.
 
@@ -105,6 +148,7 @@ class _Answers:
     Attributes:
         are_codes: the numbers are return codes, and not tokens.
         may_be_terms: but they may as well be one term that was won twice.
+        written: the words that a write may return as the former value.
     """
 
     def __init__(self, f: str, answers: Sequence[Any], renames: Renames, has_types: bool, model: str) -> None:
@@ -115,7 +159,13 @@ class _Answers:
         self._has_data = any(not known and word != "null" for word, known in self._meanings.items())
         numbers = {number for word in self._words if (number := integer(word)) is not None}
         self._has_tokens = (model, f) in (("fenced-mutex", "acquire"), ("task", "claim"), ("election", "campaign"))
+        self._has_numbers = bool(numbers)
+        self.written: set[str] = set()
         self._has_permits = model.startswith("semaphore")
+        has_names = any(
+            not known and word != "null" and integer(word) is None for word, known in self._meanings.items()
+        )
+        self._are_outcomes = (self._has_yes or self._has_numbers) and not has_names
         like_codes = numbers <= {-1, 0, 1} or numbers <= _HTTP
         self.may_be_terms = f == "campaign" and like_codes and any(self._words[str(each)] > 1 for each in numbers)
         self.are_codes = self.may_be_terms or (like_codes and not (self._has_tokens or self._has_permits))
@@ -128,16 +178,23 @@ class _Answers:
         known = self._meanings[word]
         if self._f in GIVES:  # its answer may be the former value, or a version
             is_doubtful = known in ("fail", "info") and answer is not False and answer != asked
+            if is_doubtful and type(answer) is str and answer in self.written:
+                return self._renames.outcome(word) or "ok"
             return (self._renames.outcome(word) or known * isinstance(answer, dict)) if is_doubtful else "ok"
         if word == "null" and not (self._has_yes or (self._has_data and not self._has_types)):
             return "ok"
         if chosen := self._renames.outcome(word):
             return chosen
-        if self._f == "cas" and isinstance(asked, list) and asked and json.dumps(asked[0]) == json.dumps(answer):
+        if self._f == "cas" and _is_replaced(answer, asked):
             if known in ("fail", "info"):  # it may have returned the value that it replaced
                 return "info"
-            if self._has_types:
+            if self._has_types or not (self._has_yes or (self._has_numbers and self.are_codes) or word == "null"):
                 return "ok"
+        if self._f in ("acquire", "lock", "campaign"):
+            if self._has_types and word in ("locked", "held") and len(self._words) == 1:  # no other answer is the grant
+                return "ok"
+            if answer == asked and may_be_name(answer) and not self._are_outcomes:
+                return self._renames.outcome(ANY_ANSWER)
         if known or self._is_data(essence, is_echo=answer == asked):
             return known or "ok"
         return "" if word == "null" else self._renames.outcome(ANY_ANSWER)

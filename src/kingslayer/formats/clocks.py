@@ -53,6 +53,15 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
     records.unit_ns = unit_ns
 
 
+def assumed_unit(files: Sequence[Records]) -> list[str]:
+    """Return a remark if the times of a file have a fraction and are not Unix times, so that their unit is assumed."""
+    for file in files:
+        if file.has_fractions and not _RECENT_NS[0] < int(file.time.max()) < _RECENT_NS[1]:
+            unit = next("seconds" if name == "s" else name for name, ns in UNITS_NS.items() if ns == file.unit_ns)
+            return [f"the times were assumed to be {unit}; if they are not, give their unit, as in --time-unit ms"]
+    return []
+
+
 def refuse_wraparound(records: Records) -> None:
     """Raise HistoryError if times without a date may pass midnight, or those without a year may pass its end."""
     if (period_ns := PERIODS_NS.get(records.time_form)) and 2 * int(records.time.max()) > period_ns:

@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.answers import MAY_REFUSE, meaning
-from kingslayer.formats.clocks import joined, refuse_wraparound, set_unit, widened
+from kingslayer.formats.clocks import assumed_unit, joined, refuse_wraparound, set_unit, widened
 from kingslayer.formats.grants import OPERATIONS
 from kingslayer.formats.names import NO_RENAMES, Renames
 from kingslayer.formats.reading import Imported, Reading, interpret
@@ -290,7 +290,11 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
             "say by how much two timestamps can be wrong, as in --tolerance 100ms; if they are exact, add --tolerance 0"
         )
         doubt = found.doubt
-        found = replace(found, doubt=lambda: doubt() or HistoryError(reason, hint))
+        found = replace(
+            found, doubt=lambda of_time: doubt(of_time) or (HistoryError(reason, hint) if of_time else None)
+        )
+    if not choices.time_unit and (option or records.has_durations):
+        found = replace(found, remarks=(*assumed_unit(files), *found.remarks))
     return replace(found, model=model)
 
 

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.answers import VERDICT_FIELD, meaning
+from kingslayer.formats.answers import VERDICT_FIELD, may_be_name, meaning
 from kingslayer.formats.clocks import set_unit
 from kingslayer.formats.conventions import TOKENS, integer
 from kingslayer.formats.names import plain
@@ -140,15 +140,18 @@ def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]
     return {name: each for name, each in found.items() if each[1] is not None and each[0] not in records.renamed}
 
 
-def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
+def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -> list[str]:
     """Replace the answer of each grant by its time to live, its token, or its leader and its term.
+
+    Returns:
+        A remark if grants returned bare numbers. These may be tokens, but also times or ids.
 
     Raises:
         HistoryError: one of them is malformed.
     """
     chosen = records.named(invoked, *_GRANTS, "leader")
     values = records.values
-    rows, answers = [], []
+    rows, answers, has_numbers = [], [], False
     for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
         if end != NEVER and records.type[end] == FAIL:
             continue
@@ -157,12 +160,16 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
         f, answer = records.fs[records.f[call]], values.items[records.value[row]]
         details: dict[str, Any] = {"ttl_s": _ttl_s(records, call, fields)}
         if f == "acquire":
-            details["token"] = integer(next((told[name] for name in TOKENS if name in told), answer))
+            token = next((told[name] for name in TOKENS if name in told), None)
+            details["token"] = integer(answer if isinstance(token, list) and token[1:] == [answer] else token)
+            has_numbers |= token is None and integer(answer) is not None
         elif model == "election" and f != "renew":
             details |= _leader(records, row, told, answer)
         rows.append(row)
         answers.append({name: value for name, value in details.items() if value is not None} or None)
     records.value[rows] = values.add(answers)
+    hint = f"if they are fencing tokens, add {_rename(records.value_names[1], 'token')}"
+    return [f"the numbers that acquire returned were not checked; {hint}"] * has_numbers
 
 
 def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> dict[str, Any]:
@@ -217,6 +224,7 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
 
 
 def _require_unit(records: Records, field: str) -> None:
+    records.has_durations = True
     if not records.unit_ns and records.time_form == NUMBER:
         set_unit(records, "", f'the field "{field}"')
 
@@ -249,11 +257,12 @@ def namesakes(records: Records, invoked: Rows, completed: Rows, keys: NDArray[np
     return ()
 
 
-def lock_name_doubt(records: Records, invoked: Rows, model: str) -> HistoryError | None:
+def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str) -> HistoryError | None:
     """Return the error for a file without keys whose values may name different locks."""
     rows, member = invoked[records.named(invoked, "acquire")], records.value_names[0]
     may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
-    names = set()
+    granted = np.unique(records.value[np.intersect1d(rows, invoked[records.are_ok(completed)])]).tolist()
+    names = {(member, value) for number in granted if may_be_name(value := records.values.items[number])}
     for value in (records.values.items[number] for number in np.unique(records.value[rows]).tolist()):
         if isinstance(value, dict):
             names |= {(f"{member}.{plain(name)}", str(item)) for name, item in value.items() if plain(name) in _NAMES}
@@ -266,13 +275,18 @@ def lock_name_doubt(records: Records, invoked: Rows, model: str) -> HistoryError
     return records.place(int(rows.min())).error(reason, hint)
 
 
-def field_doubts(records: Records, invoked: Rows, completed: Rows, model: str, has_ttl: bool) -> Iterator[HistoryError]:
-    """Yield an error for each field that may explain why two clients had one thing, and that the model cannot read."""
-    chosen = records.named(invoked, *_GRANTS, "cas") & records.are_ok(completed)
+def field_doubts(
+    records: Records, invoked: Rows, completed: Rows, model: str, has_ttl: bool, of_time: bool
+) -> Iterator[HistoryError]:
+    """Yield an error for each field that may explain why two clients had one thing, and that the model cannot read.
+
+    Fields about expiry count only with `of_time`.
+    """
+    chosen = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
     first: dict[str, Any] = {}
     for call, end in zip(invoked[chosen].tolist(), completed[chosen].tolist(), strict=True):
         fields = _fields(records, call, end)
-        if _may_be_answer(records, call, end):
+        if records.fs[records.f[call]] != "leader" and _may_be_answer(records, call, end):
             yield _other_member(records, end, records.value_names[1], "output")
         is_known = model in OPERATIONS and (has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields))
         for name, (written, value) in fields.items():
@@ -282,9 +296,9 @@ def field_doubts(records: Records, invoked: Rows, completed: Rows, model: str, h
                 continue
             elif records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first.setdefault(name, value) != value:
                 yield _other_member(records, call, written, "key")
-            elif model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
+            elif of_time and model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
                 yield records.place(call).error(f'the field "{written}" has no unit', _expiry_hint(written))
-            elif LIKE_EXPIRY.search(name) and not is_known:
+            elif of_time and LIKE_EXPIRY.search(name) and not is_known:
                 hint = "" if model in OPERATIONS else "for locks that expire, use --model lock; "
                 reason = f'the field "{written}" may say when a hold expires, but the model {model} ignores it'
                 yield records.place(call).error(reason, hint + _expiry_hint(written))

@@ -210,13 +210,13 @@ class Maps:
     def _sorted(self, fields: Mapping[Any, Any], place: Place, known: tuple[str, ...]) -> _Map:
         """Return the members by their meaning. Null is the same as no member, but for `value` and `observed`."""
         found = _Map(place)
-        renames = self._renames.members
+        renames, meanings = self._renames.members, self._renames.meanings
         inside = {old: _inside(fields, path) for old, path in self._paths.items()}
-        renamed = [(self._renames.member(old), value) for old, value in inside.items() if value is not UNSET]
+        renamed = [(new, value) for old, value in inside.items() if value is not UNSET for new in meanings(old)]
         for written, value in fields.items():
             name = written if written in known else plain_name(written)
             if name in renames:
-                renamed.append((self._renames.member(name), value))
+                renamed += [(new, value) for new in meanings(name)]
             elif name == "exception" and value:
                 found.has_raised = True
             elif name == NODE or name in MARKS:

@@ -110,6 +110,14 @@ class Renames:
         """Return the new name of one of `members`, which a file has."""
         return self._new(self.members, old, old)
 
+    def meanings(self, old: str) -> list[str]:
+        """Return all new names of one of `members`. An answer that is called the token may still be a refusal."""
+        if (old, "token") not in self.pairs:
+            return [self.member(old)]
+        names = ["token", *(new for new in ("output", "value") if old == new or (old, new) in self.pairs)]
+        self.used.update((old, new) for new in names)
+        return names
+
     def type(self, written: str) -> str:
         """Return the type that a file means."""
         return self._new(self._types, plain(written), plain(written))

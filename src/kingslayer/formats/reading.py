@@ -84,7 +84,8 @@ class Imported:
         remarks: how the file was read, as sentences for a reader of the verdict.
         nil_reads: number of ok reads that say nothing, because they returned nil.
         gaps: why the history is no evidence for a valid verdict, as sentences.
-        doubt: returns an error if an open question about the file may explain an anomaly; else None.
+        doubt: returns an error if an open question about the file may explain an anomaly; else None. Its argument
+            says whether questions about clocks and expiry count.
     """
 
     history: History
@@ -94,7 +95,7 @@ class Imported:
     remarks: tuple[str, ...] = ()
     nil_reads: int = 0
     gaps: tuple[str, ...] = ()
-    doubt: Callable[[], HistoryError | None] = field(default=lambda: None, compare=False)
+    doubt: Callable[[bool], HistoryError | None] = field(default=lambda _: None, compare=False)
 
 
 def interpret(records: Records, reading: Reading, name: str) -> Imported:
@@ -124,7 +125,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
     keys = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
     _lengthen_reads(records)
     _complete(records, invoked, completed)
-    doubt = _take_grants(records, invoked, completed, keys, reading)
+    doubt = _take_grants(records, invoked, completed, keys, reading, remarks)
     gaps = grants.namesakes(records, invoked, completed, keys) if reading.model in grants.OPERATIONS else ()
     take_marks(records, invoked, completed, reading.model)
     is_of_knossos = reading.nil_is_unknown and not records.has_spans and np.all(records.key[invoked] == ABSENT)
@@ -164,23 +165,24 @@ def _take_outcomes_and_keys(
 
 
 def _take_grants(
-    records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32], reading: Reading
-) -> Callable[[], HistoryError | None]:
+    records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32], reading: Reading, remarks: list[str]
+) -> Callable[[bool], HistoryError | None]:
     """Read tokens, terms and times to live, and return `Imported.doubt`."""
     if reading.model not in grants.OPERATIONS and {"acquire", "lock"}.isdisjoint(records.fs) and not records.has_spans:
-        return lambda: None
+        return lambda _: None
     model, values = reading.model, records.value.copy()
     is_one_lock = model.endswith(("mutex", "lock")) and np.all(keys == NULL)
-    of_name = grants.lock_name_doubt(records, invoked, model) if is_one_lock else None
+    of_name = grants.lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
     if model not in grants.OPERATIONS:
         take_tokens(records, invoked, completed, model)
     elif of_name:  # with all locks as one, a release would also hide anomalies
         raise of_name
     else:
         grants.refuse_missing_keys(records, invoked, keys)
-        grants.take_details(records, invoked, completed, model)
+        remarks += grants.take_details(records, invoked, completed, model)
     as_written = replace(records, value=values, f=records.f.copy())
-    return lambda: of_name or next(grants.field_doubts(as_written, invoked, completed, model, reading.has_ttl), None)
+    doubts = partial(grants.field_doubts, as_written, invoked, completed, model, reading.has_ttl)
+    return lambda of_time: of_name or next(doubts(of_time), None)
 
 
 def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Reading) -> bool | None:

@@ -116,6 +116,8 @@ class Records:
         clients: by number, the names of the clients that have one.
         time_form: how the file writes times; see times.py.
         unit_ns: by which its numbers were multiplied; 0 if their unit is unknown.
+        has_durations: a field such as `ttl_s` is compared with the times, so their unit matters.
+        has_fractions: a time has a fraction, which is all that suggests their unit.
         origin_ns: from when its dates count, since 1970.
         path_of: returns the file of a row, if there are several.
     """
@@ -149,6 +151,8 @@ class Records:
     clients: Mapping[int, str] = field(default_factory=dict)
     time_form: str = NUMBER
     unit_ns: int = 0
+    has_durations: bool = False
+    has_fractions: bool = False
     origin_ns: int = 0
     path_of: Callable[[int], str] = lambda _: ""
 
@@ -296,4 +300,5 @@ class Collector:
             triple=self._triple,
             clients=clients,
             unit_ns=unit_ns,
+            has_fractions=bool(self._fractions),
         )

@@ -112,7 +112,7 @@ def test_statuses_prove_two_leaders_if_they_are_atomic(result):
     ("args", "columns", "rows", "right", "wrong", "kind"),
     [
         ("mutex", "", "a acquire 1; b acquire {}; a release 3", 4, 2, "double grant"),
-        ("lock", "", "a lock 1; b lock {}; a unlock 3", 4, 2, "double grant"),
+        ("lock --ttl never", "", "a lock 1; b lock {}; a unlock 3", 4, 2, "double grant"),
         ("lock", "", "a acquire 1; b acquire {}; admin release 3", 4, 2, "unknown"),
         ("lock", "ttl", "a acquire 1 3; b acquire {} 3", 41, 3, "double grant"),
         ("lock", "ttl_ms", "a acquire 1 3000; a renew 3 {}; b acquire 5 3000", 1000, 3000, "double grant"),
@@ -133,7 +133,7 @@ def test_statuses_prove_two_leaders_if_they_are_atomic(result):
         ("election", "term", "a campaign 1 23; b campaign 7 {}; a resign 8", 24, 23, TWO),
         ("election", "term", "a campaign 1 23; b campaign 7 {}", 24, 22, "term went back"),
         ("election --ttl 5s", "", "a campaign 1; b campaign {}", 7, 4, "two leaders at once"),
-        ("task-claim", "key", "a claim 1 7; b claim 2 {}; a complete 3 7", 8, 7, "double claim"),
+        ("task-claim --ttl never", "key", "a claim 1 7; b claim 2 {}; a complete 3 7", 8, 7, "double claim"),
         ("task-claim --ttl 5s", "output", "a claim 1 j; c claim 2; b claim {} j", 8, 3, "double claim"),
         ("task-claim", "value", "a claim 1 j; a {} 2 j; b claim 3 j", "fail", "ack", "claimed after its completion"),
         ("task-claim --at-most-once", "key", "a claim 1 j; a fail 2 j; b claim 3 {}", "k", "j", "job ran twice"),
@@ -191,7 +191,7 @@ ONE_TIME = "process,f,time,level\na,acquire,1.0,INFO\nb,acquire,2.0,INFO\na,rele
         ("lock --ttl 9s", table("a acquire 1 x; b acquire 2 y", "name"), {"--rename name=key": "valid"}),
         ("task", table("a claim 1 j", "key"), {"--model task-claim": "valid"}),
         ("election", "ts,pod,role,term\n1,a,leader,3\n2,b,leader,3\n", {"--rename ts=time,pod=process,role=f": TWO}),
-        ("lock", ONE_TIME, {"--tolerance 100ms": "valid", "--tolerance 0": "double grant"}),
+        ("lock --ttl never", ONE_TIME, {"--tolerance 100ms": "valid", "--tolerance 0": "double grant"}),
         ("lock --ttl 3s", "process,f,start,end\na,acquire,1,2\nb,acquire,8,9\n", {"--time-unit s": "valid"}),
         ("task-claim", table("a claim 1 7", "job_id"), {"--rename job_id=key": "valid"}),
     ],
@@ -226,7 +226,9 @@ def test_files_are_one_history_with_a_tolerance(result, wording):
     assert result("mutex", *files) == "valid"
     wording(result.last["reasons"], "separately", "--tolerance")
     assert result("lock --tolerance 4s", *files) == "valid"
-    assert result("mutex --tolerance 0.5", *files) == result("lock --tolerance 3s", *files) == "double grant"
+    assert (
+        result("mutex --tolerance 0.5", *files) == result("lock --ttl never --tolerance 3s", *files) == "double grant"
+    )
     wording(result.last["anomalies"][0]["summary"], "main", "n2.log")
 
 
@@ -255,6 +257,97 @@ def test_a_return_code_is_not_taken_for_a_term(result, code):
     assert [result(f"election --rename {pair}", text) for pair in (f"{code}=ok", "output=term")] == ["valid", TWO]
 
 
+@pytest.mark.parametrize(
+    ("args", "columns", "rows", "member", "kind"),
+    [
+        ("election", "term lease_for shard", "a campaign 1 4 9 x; b campaign 2 4 9 y", "key", TWO),
+        ("task-claim --at-most-once", "key reply", "a claim 1 j ok; b claim 2 j busy", "output", "job ran twice"),
+    ],
+)
+def test_an_ignored_field_may_explain_what_no_clock_does(result, args, columns, rows, member, kind):
+    """A field about expiry does not."""
+    text, name = table(rows, columns), columns.split()[-1]
+    with pytest.raises(HistoryError, match=name):
+        result(args, text)
+    assert [result(f"{args} --rename {name}={new}", text) for new in (member, "")] == ["valid", kind]
+
+
+@pytest.mark.parametrize(("name", "args"), [("output", ""), ("value", ""), ("reply", "--rename reply=output")])
+def test_a_bare_number_is_no_token(result, name, args):
+    """Once the user calls it one, a refusal in its column is still a refusal."""
+    for number, expected in ((9850, "broken fencing"), (9890, "valid")):
+        text = table(f"a acquire 1 9870; c acquire 2 busy; a release 3; b acquire 4 {number}", name)
+        assert result(f"lock {args}", text) == "valid"
+        assert gives(result.last["reasons"], f"--rename {name}=token")
+        assert result(f"lock {args} --rename {name}=token", text) == expected
+
+
+@pytest.mark.parametrize("name", ["n", "f", "no"])
+def test_a_short_name_is_no_refusal(result, name):
+    """The other rows show which it is, or else the user says so."""
+    texts = (table(f"a acquire 1 {name}; b acquire {at} {name}; a release 3 {name}", "value") for at in (2, 4))
+    assert [result("mutex", text) for text in texts] == ["double grant", "valid"]
+    assert result("mutex", table(f"a acquire 1 yes; b acquire 2 {name}", "value")) == "valid"
+    text = table(f"a acquire 1 {name}; b acquire 2 {name}", "value")
+    with pytest.raises(HistoryError):
+        result("mutex", text)
+    assert result(f"mutex --rename {name}=ok", text) == "double grant"
+
+
+@pytest.mark.parametrize(
+    ("model", "calls", "right", "wrong"),
+    [
+        ("mutex", "acquire nil :locked; {} nil :locked", "release", "acquire"),
+        ("mutex", 'acquire nil "a-1"; {} nil "a-2"', "release", "acquire"),
+        ("register", "write :busy nil; write :idle :busy; read nil {}", ":idle", ":busy"),
+        ("cas-register", "write 0 0; cas [0,1] 0; read nil {}", 1, 0),
+    ],
+)
+def test_the_type_ok_stands_if_the_answer_fits_it(result, model, calls, right, wrong):
+    """The answer is a state, an id or the former value."""
+    for cell, verdict in ((right, "valid"), (wrong, "invalid")):
+        events = (
+            f"{{:process 0 :type :{kind} :f :{f} :value {value if f != 'release' else 'nil'}}}"
+            for f, *values in map(str.split, calls.format(cell).split(";"))
+            for kind, value in zip(("invoke", "ok"), values, strict=True)
+        )
+        result(model, "\n".join(events))
+        assert result.last["verdict"] == verdict
+
+
+@pytest.mark.parametrize(("args", "cell"), [("lock --ttl 10s", ""), ("lock", "10")])
+def test_an_assumed_unit_is_named(result, args, cell):
+    """These times are milliseconds."""
+    text = table(f"a acquire 1000.5 {cell}; b acquire 2000.5 {cell}", "ttl_s")
+    assert result(args, text) == "valid"
+    assert gives(result.last["reasons"], "--time-unit")
+    assert result(f"{args} --time-unit ms", text) == "double grant"
+    assert "--time-unit" not in str(result.last.get("reasons"))
+
+
+def test_a_release_after_a_refusal_acquits_nobody(result):
+    """A renewal shows that it did not end the hold."""
+    rows = "a acquire 1 ok; b acquire 2 busy; b release 3; c acquire 5 ok"
+    ends = {"": "unknown", "; a release 4": "valid", "; a renew 4": "double grant", "; a renew 6": "double grant"}
+    assert {end: result("lock --ttl 9s", table(rows + end, "output")) for end in ends} == ends
+
+
+@pytest.mark.parametrize(
+    ("model", "grant", "end", "kind"),
+    [
+        ("lock", "acquired", "released", "double grant"),
+        ("election", "campaign", "resign", "two leaders at once"),
+        ("task-claim", "claim", "done", "double claim"),
+    ],
+)
+def test_an_end_may_be_logged_after_expiry(result, model, grant, end, kind):
+    """The time to live decides."""
+    text = table(f"a {grant} 1 k; b {grant} 50 k; a {end} 60 k", "key")
+    assert result(model, text) == "unknown"
+    assert gives(result.last["reasons"], "--ttl never")
+    assert [result(f"{model} --ttl {ttl}", text) for ttl in ("30s", "never")] == ["valid", kind]
+
+
 def test_a_release_needs_a_key_if_the_grants_have_one(result):
     """Otherwise it would end no hold."""
     text = table("a acquire 1 x; a release 2; b acquire 3 x", "key")
@@ -271,7 +364,7 @@ def test_a_file_and_a_name_are_not_two_leaders(result):
 
 def test_text_logs_of_clients(result):
     """Each file is a client, and time zones count."""
-    args = r"lock --tolerance 1s --pattern '(?P<time>.*) INFO (?P<f>\w+)'"
+    args = r"lock --ttl never --tolerance 1s --pattern '(?P<time>.*) INFO (?P<f>\w+)'"
     one = "2025/01/31 10:00:00Z INFO acquired\nnoise\n31 Jan 2025 10:00:09 GMT INFO released\n"
     found = [result(args, one, f"2025-01-31 11:00:04,5{zone} INFO acquired") for zone in ("Z", "+01:00")]
     assert found == ["valid", "double grant"]
