@@ -41,6 +41,16 @@ def test_a_server_that_stores_nothing_is_invalid_after_a_kill(tmp_path, system, 
     assert ("lost task" if workload == "task-claim" else "lost state") in kinds(result)
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize(("system", "rate"), [("Forgetful", 200.0), ("Forgetful", 20.0), ("LateAndForgetful", 20.0)])
+@pytest.mark.parametrize("workload", ["register", "lock", "task-claim"])
+def test_no_seed_lets_a_server_that_stores_nothing_pass(tmp_path, system, rate, workload, seed):
+    """Here the seed plans the kills."""
+    given = {"nemesis": ("kill",), "interval_s": 2.0, "rate": rate, "seed": seed}
+    assert run(tmp_path, system, workload=workload, **given).summary.verdict == "invalid"
+
+
 @pytest.mark.parametrize("system", ["ForgetsShortLocks", "ForgetsAndLimits"])
 def test_the_limits_of_a_server_hide_no_lost_lock(tmp_path, system):
     """The kill comes late, and lasts for most of the longest time to live."""
