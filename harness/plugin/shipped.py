@@ -14,6 +14,7 @@ from kingslayer.api.errors import Inconclusive
 from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
@@ -21,6 +22,8 @@ from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
+STRETCH: Final = 4
+"""A scenario that missed its situation is played once more, this many times as slowly."""
 
 
 def is_shipped(item: pytest.Item) -> bool:
@@ -44,6 +47,8 @@ class RunShipped(RunWorkload):
             scenario = scenario_in(config.nemesis)
             if scenario is None or error.cause is not Cause.FAULT_MISSED:
                 raise
+            if not (config.stretch or is_virtual(config)):  # perhaps the machine was too slow
+                return self._run(replace(config, stretch=STRETCH), execute, replay)
             why = f"the situation that it needs did not occur: {scenario.facts.reaches}"
             pytest.skip(f"the scenario {config.nemesis[0]} could not test for the bug that it targets: {why}")
 

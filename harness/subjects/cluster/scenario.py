@@ -124,7 +124,7 @@ async def timed(config: RunConfig, facts: Facts, cluster: Cluster) -> tuple[RunC
     """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds."""
     measured_s = await measure_failover(cluster)
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
-    failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s), 2)
+    failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
     schedule = plan_run(config, failover_s=failover_s)
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
         least_s = 0.01 if is_simulated(config) else OP_TIMEOUT_S_MIN

@@ -168,6 +168,12 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             most=99,
         ),
     ] = 0
+    stretch: Annotated[
+        int,
+        Option(
+            "Make all times of a scenario this many times as long, for a slow machine.", "FACTOR", least=0, most=100
+        ),
+    ] = 0
     schedule: Annotated[
         str,
         Option("Inject exactly the faults that this file lists, such as the schedule.json of an earlier run.", "FILE"),

@@ -22,6 +22,7 @@ from kingslayer.options.option import Option
 from tests.source import ROOT
 
 VALUES = {"nodes": 3, "time_limit": 7.5, "concurrency": 6, "rate": 40.0, "op_timeout": 8.0, "client_processes": 2}
+VALUES |= {"stretch": 2}
 VALUES |= {"backend": "simulated", "facets": {"lock": "team"}, "options": {"bug": "lock-double-grant"}}
 CONFIG = RunConfig(
     system="memory", version="1", workload="lock", interval_s=3, **{OPTIONS[key].field: VALUES[key] for key in VALUES}

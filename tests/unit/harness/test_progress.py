@@ -165,3 +165,15 @@ def test_the_baseline_changes_only_what_is_open_and_too_much():
 def test_followers_that_never_answer_do_not_make_a_cluster_slow():
     """Only nodes that serve count."""
     assert baseline.latency_s([baseline.Sample("n1", 0.01, "ok"), *[baseline.Sample("n2", 1.0, "info")] * 9]) == 0.01
+
+
+def test_a_stretched_scenario_has_longer_faults(tmp_path):
+    """The factor is in the replay line."""
+    given = {"system": "memory", "nodes": 3, "nemesis": ("split-votes",), "rate": 20.0, "time_limit_s": 4.0}
+    usual, slow = (
+        session.run(RunConfig(**given, backend="simulated", stretch=factor), tmp_path, has_report=False).record
+        for factor in (0, 3)
+    )
+    short, long = (each.schedule.steps[0].stop_s - each.schedule.steps[0].start_s for each in (usual, slow))
+    assert long == pytest.approx(3 * short, abs=0.05)
+    assert "--stretch 3" in slow.config.command()
