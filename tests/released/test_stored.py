@@ -22,7 +22,7 @@ import pytest
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.harness.exact import replay
-from kingslayer.harness.run import runner
+from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import pace
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
@@ -124,11 +124,12 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
 
 @pytest.fixture
 def by_the_clock(monkeypatch):
-    """Switch off what 0.4.0 added to a run: waits, canaries and the final timeout. Nothing else may have changed."""
+    """Switch off what 0.4.0 added to a run: waits, canaries and a longer last phase. Nothing else may differ."""
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)
     monkeypatch.setattr(pace, "FINAL_TIMEOUT_S", 0)
+    monkeypatch.setattr(last_phase, "PROGRESS_MAX_NS", 0)
 
 
 @pytest.mark.parametrize(

@@ -222,7 +222,7 @@ def test_interrupted(pytester: pytest.Pytester) -> None:
             process.kill()
     assert process.returncode == pytest.ExitCode.INTERRUPTED
     assert gives(output, "stopped early", "UNKNOWN")
-    assert json.loads((history.parent / "verdict.json").read_text())["verdict"] == "valid"
+    assert json.loads((history.parent / "verdict.json").read_text())["verdict"] == "unknown"
 
 
 def test_timed_out(pytester: pytest.Pytester) -> None:
