@@ -69,9 +69,12 @@ class _Source(Source):
             if self._alone == context.worker and context.worker not in self._were_alone:
                 self._were_alone.add(context.worker)
                 found = replace(found, lasts_s=max(found.lasts_s, BACKLOG_S))
-            if (place := (found.f, freeze(found.key))) not in self._served:
-                context.on_end.append(partial(self._ended, place))
+            self._watch_progress(found, context)
         return found
+
+    def _watch_progress(self, call: Call, context: Context) -> None:
+        if (place := (call.f, freeze(call.key))) not in self._served:
+            context.on_end.append(partial(self._ended, place))
 
     def _ended(self, place: Any, outcome: EventType) -> None:
         if outcome == "ok":

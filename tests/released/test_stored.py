@@ -129,7 +129,7 @@ def by_the_clock(monkeypatch):
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)
     monkeypatch.setattr(pace, "FINAL_TIMEOUT_S", 0)
-    monkeypatch.setattr(last_phase, "PROGRESS_MAX_NS", 0)
+    monkeypatch.setattr(last_phase._Source, "_watch_progress", lambda *_: None)  # it wakes waiting clients
 
 
 @pytest.mark.parametrize(

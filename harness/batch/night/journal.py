@@ -19,6 +19,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
+from kingslayer.options.config import OPTIONS
 from kingslayer.platforms.files import lock
 
 LATEST: Final = "latest-night"
@@ -144,4 +145,8 @@ def _set_in(value: object) -> object:
     plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
     if not isinstance(plain, dict):
         return plain
-    return {key: _set_in(each) for key, each in plain.items() if each is not False and each != ""}
+    return {key: _set_in(each) for key, each in plain.items() if not _is_off(key, each)}
+
+
+def _is_off(key: str, value: object) -> bool:
+    return value is False or value == "" or (key in OPTIONS and OPTIONS[key].is_implied(value))
