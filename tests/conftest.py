@@ -81,6 +81,14 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say if the kernels were tested only as plain Python."""
+    from kingslayer.checkers import COMPILED
+
+    if not COMPILED:
+        terminalreporter.line("left out: the compiled kernels, which need a C compiler; their source ran as Python")
+
+
 def pytest_sessionstart(session: pytest.Session) -> None:
     """Refuse compiled kernels whose source has changed: they would be tested in its place.
 

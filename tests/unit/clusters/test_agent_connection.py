@@ -83,6 +83,7 @@ def test_the_end_of_an_agent_is_noticed_at_once() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="starts an agent outside of a node, which takes root")
 def test_a_hello_of_the_real_agent_needs_no_file_on_the_node() -> None:
     """The agent's source code is sent over stdin, and the end of stdin ends the agent."""
     opened(["env"])
