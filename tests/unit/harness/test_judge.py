@@ -307,6 +307,7 @@ def test_a_fault_that_did_not_come_is_a_remark(others, verdict, cause, wording) 
 
 def test_a_slow_check_without_compiled_kernels_says_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
     """The warning comes only if the check was slow and the kernels are not compiled."""
+    monkeypatch.setattr(module, "COMPILED", True)
     told: list[str] = []
     judge(GOOD, [VALID], parse_s=60, warn=told.append)
     monkeypatch.setattr(module, "COMPILED", False)
