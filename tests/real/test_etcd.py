@@ -19,6 +19,7 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd import system as etcd_system
 from kingslayer.nemesis.measure import wait_states
 from tests.real.waiting import until
+from tests.versions import KEPT
 from tests.wording import gives
 
 PATIENCE_S = 30.0
@@ -70,7 +71,8 @@ async def kill(nodes: Sequence[Node]) -> None:
 
 
 OLD_AND_NEW = [
-    pytest.param(version, marks=[pytest.mark.soak] * (version != Etcd().version)) for version in Etcd.versions
+    pytest.param(version, marks=[pytest.mark.soak] * (f"etcd:{version}" not in KEPT.split(",")))
+    for version in Etcd.versions
 ]
 """Only `make soak` tries the other ones."""
 

@@ -53,7 +53,8 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
         return None
     lowest = next((mark.kwargs["rate"] for mark in marks if "rate" in mark.kwargs), RATE)
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-    for _ in range(math.ceil(math.log(LUCK, 1 - lowest) / item.config.getoption("rounds"))):
+    rounds = item.config.getoption("rounds") if ROUND.search(item.nodeid) else 1  # further seeds have no rounds
+    for _ in range(math.ceil(math.log(LUCK, 1 - lowest) / rounds)):
         item.user_properties = [(LOWEST, lowest)]
         runtestprotocol(item, nextitem=nextitem)
         if PROPERTY not in dict(item.user_properties):
