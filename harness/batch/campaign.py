@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median_low
@@ -11,6 +12,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
+from msgspec.structs import replace
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
@@ -21,7 +23,7 @@ from kingslayer.harness.batch.outcome import Outcome, combination
 from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.registry import find_system, split_system
+from kingslayer.harness.subjects.cluster.registry import find_system, split_system, system_of, version_for_batch
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import RunConfig
@@ -180,3 +182,13 @@ def show(found: Sequence[Row]) -> None:
 
 def _listed(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{name} ({count})" if count > 1 else name for name, count in counts.items())
+
+
+def with_obtainable_versions(configs: Sequence[RunConfig]) -> list[RunConfig]:
+    """Name the version that replaces a default which cannot be downloaded. No run may choose one in silence."""
+    replaced = {}
+    for name, config in {each.system: each for each in configs if not each.version}.items():
+        with suppress(UsageError):  # the first run reports it, with its command
+            if (version := version_for_batch(config)) != getattr(system_of(config), "version", ""):
+                replaced[name] = version
+    return [replace(each, version=each.version or replaced.get(each.system, "")) for each in configs]

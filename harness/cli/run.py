@@ -182,7 +182,7 @@ def campaign(
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
     rows = campaign.plan(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
-    rows = [replace(row, adapts=_untyped()) for row in rows]
+    rows = [replace(row, adapts=_untyped()) for row in campaign.with_obtainable_versions(rows)]
     if not rows:
         what = (
             f"no workload can test {', '.join(systems)}: each workload needs operations that the system does not offer"

@@ -10,6 +10,7 @@ from kingslayer.clusters.backends.netns import NetnsBackend
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.shared.server import DEFAULT_VERSIONS, ServerSystem
+from kingslayer.harness.batch import campaign
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system, version_for_batch
@@ -43,6 +44,14 @@ def test_a_missing_default_is_replaced(caplog):
     opened = session.Session.open(config := RunConfig(system="etcd"), Quiet())
     assert opened.fill(config).version == str(*opened.paths) == version_for_batch(config) == "3.5.16"
     assert gives(caplog.messages[0], "3.5.16", NEWEST)
+
+
+def test_a_campaign_names_the_replacement(caplog):
+    """It says so once, and keeps the versions that the user gave."""
+    rows = campaign.plan(["etcd", "etcd:3.4.23"], ["register", "lock"], [()], {})
+    assert [row.version for row in campaign.with_obtainable_versions(rows)] == ["3.5.16"] * 2 + ["3.4.23"] * 2
+    (message,) = caplog.messages
+    assert gives(message, "3.5.16", NEWEST)
 
 
 def test_an_available_default_is_kept(available, caplog):
