@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import math
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -75,7 +76,7 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     if seeds is None:
         flags["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
     if not options.is_typed("workload"):
-        del flags["workload"]  # a scenario has its own default
+        del flags["workload"]  # the default depends on the system and the scenario
     chosen, console = config(system, flags), output.Console(as_json=as_json)
     left_open = [key for key in _untyped() if key != "time_limit" or seconds is None]
     chosen = replace(chosen, adapts=(*left_open, *split_names(flags["adapt"] or "")))
@@ -108,12 +109,17 @@ def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
     from kingslayer.harness.subjects.cluster.configure import configure
     from kingslayer.harness.subjects.cluster.registry import default_system
+    from kingslayer.harness.subjects.cluster.session import default_workload
     from kingslayer.nemesis.schedule.run_plan import check_points
 
     values = _values(flags)
     values.setdefault("nemesis", () if values["schedule"] else ("common",))
     values["options"] |= {"reads": flags["reads"]} if flags["reads"] else {}
-    config = configure(default_system() if system is None else system, values)
+    system = default_system() if system is None else system
+    config = configure(system, values)
+    if "workload" not in values:
+        with suppress(HarnessError):  # the run checks the system and its options, and explains more
+            config = configure(system, values | {"workload": default_workload(config)})
     check_points(config)
     return config
 

@@ -20,13 +20,14 @@ from msgspec.structs import replace
 from kingslayer import nemesis
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.parts import UNPRIVILEGED
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.harness.subjects.cluster.configure import configure, left_open
-from kingslayer.harness.subjects.cluster.scenario import why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.scenario import concerns, is_store, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.nemesis import scenarios
@@ -69,7 +70,8 @@ class ClusterSession:
         session: the system and the backend.
         config: the configuration from which every run starts.
         store: the folder that keeps the runs.
-        values: of the options that were given, by key. Without "nemesis", the suite uses every possible family.
+        values: of the options that were given, by key. Without "nemesis", the suite uses every possible family
+            that the system survives.
         matrix: whether each workload runs under each family alone.
     """
 
@@ -87,10 +89,13 @@ class ClusterSession:
         self._shipped = False
         missing = session.left_out(self.config)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
-        self._families = self.config.nemesis if self._chosen else possible
+        survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
+        self._families = self.config.nemesis if self._chosen else survived
         self._impossible = session.impossible(self.config)
         self._workloads = workloads_for_bug(session.system, config.options.get("bug"))
-        named = nemesis.FAMILIES.keys() >= set(self._families)  # not where it is a schedule file, which may hold any
+        if "queue" in session.system.facets and not is_store(session.system, self._workloads):
+            self._workloads = [*dict.fromkeys((*self._workloads, "queue"))]
+        named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
         parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
         self._cluster = StandingCluster(session, config, store, Log(), parts)
@@ -141,17 +146,12 @@ class ClusterSession:
         system, fitting, found = self._session.system, self._workloads, []
         for name in () if self._chosen or self._matrix else scenarios.FILES:
             scenario = scenarios.shipped(name)
+            if not concerns(scenario, system):
+                continue
             if why := why_unfit(scenario, system, self.config.nodes, fitting, self._impossible):
-                found.append(
-                    pytest.param(
-                        "",
-                        name,
-                        id=name,
-                        marks=pytest.mark.skip(f"the scenario {name} does not fit this cluster: {why}"),
-                    )
-                )
+                found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"the scenario does not fit: {why}")))
             else:
-                found += [pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, fitting)]
+                found += [pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, system, fitting)]
         return found
 
     def runner(self, item: pytest.Item) -> RunWorkload:
@@ -184,22 +184,25 @@ class ClusterSession:
         return f"no tests in this folder: running {suite.__name__}" if self._shipped else ""
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Show one line for each run, and one for each scenario that has not looked for its mistake."""
-        runs, unplayed = list(_runs(terminalreporter)), list(_unplayed(terminalreporter))
+        """Show one line for each run, and one for each reason for which scenarios were skipped."""
+        runs, unplayed = list(_runs(terminalreporter)), _unplayed(terminalreporter)
         if not (runs or unplayed):
             return
         terminalreporter.section("consistency")
         for run in runs:
             terminalreporter.write_line(run.line(), **{_COLOURS.get(run.verdict, "yellow"): True})
-        for why in unplayed:
-            terminalreporter.write_line(visible(f"SKIPPED  {why}"), yellow=True)
+        for why, names in unplayed.items():
+            terminalreporter.write_line(visible(f"SKIPPED  {', '.join(names)}: {why}"), yellow=True)
 
 
-def _unplayed(reporter: pytest.TerminalReporter) -> Iterator[str]:
-    """Yield the reasons for which the suite has skipped scenarios."""
+def _unplayed(reporter: pytest.TerminalReporter) -> dict[str, list[str]]:
+    """Return the scenarios that the suite has skipped, by reason."""
+    found: dict[str, list[str]] = {}
     for report in reporter.stats.get("skipped", ()):
-        if f"::{suite.test_scenario.__name__}[" in report.nodeid and isinstance(report.longrepr, tuple):
-            yield report.longrepr[2].removeprefix("Skipped: ")
+        case = report.nodeid.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
+        if case and isinstance(report.longrepr, tuple):
+            found.setdefault(report.longrepr[2].removeprefix("Skipped: "), []).append(case)
+    return found
 
 
 def _runs(reporter: pytest.TerminalReporter) -> Iterator[RunProperties]:

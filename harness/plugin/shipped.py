@@ -14,6 +14,7 @@ from kingslayer.api.errors import Inconclusive
 from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import scenario_in
@@ -36,6 +37,9 @@ class RunShipped(RunWorkload):
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         config = super()._configure(values)
+        if "time_limit" in config.adapts and (needed_s := len(config.nemesis) * FAULT_S_MIN) > config.time_limit_s:
+            longer = super()._configure({**values, "time_limit": needed_s})  # few workloads share all the families
+            config = replace(longer, adapts=config.adapts)
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
 
@@ -50,7 +54,7 @@ class RunShipped(RunWorkload):
             if not (config.stretch or is_virtual(config)):  # perhaps the machine was too slow
                 return self._run(replace(config, stretch=STRETCH), execute, replay)
             why = f"the situation that it needs did not occur: {scenario.facts.reaches}"
-            pytest.skip(f"the scenario {config.nemesis[0]} could not test for the bug that it targets: {why}")
+            pytest.skip(f"the scenario could not test for the bug that it targets: {why}")
 
     def _known(self, result: Result) -> str:
         summary = result.summary

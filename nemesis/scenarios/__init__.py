@@ -19,6 +19,8 @@ from kingslayer.options.settings_files import read_toml
 HINT: Final = "`kingslayer docs scenarios` shows the format"
 FILES: Final = {path.stem: path for path in sorted(Path(__file__).parent.glob(f"*{SUFFIX}"))}
 """The scenarios that come with kingslayer, by name."""
+NODES_FOR_FAILOVER: Final = 3
+"""A smaller cluster has no majority without its leader, so it need not elect another."""
 
 Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
@@ -34,6 +36,14 @@ class Facts(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     rest: Failovers = 1.0
     op_timeout: Failovers | None = None
     least_failover_s: Annotated[float, msgspec.Meta(ge=0, le=3600)] = 0.0
+    also: tuple[str, ...] = ()
+    nodes_min: Annotated[int, msgspec.Meta(ge=1)] = NODES_FOR_FAILOVER
+    services: bool = False
+    consensus: bool = False
+
+    def seeing(self) -> list[str]:
+        """Return all workloads that can detect the mistake, best first."""
+        return list(dict.fromkeys((*self.workloads, *self.also)))
 
 
 class ScenarioFault(FaultTable, frozen=True):

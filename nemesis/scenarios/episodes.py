@@ -23,7 +23,6 @@ from kingslayer.nemesis.targets import MOMENT
 from kingslayer.options.config import Schedule
 from kingslayer.options.limits import RUN_S_MAX
 
-NODES_MIN: Final = 3
 LEAD_S: Final = 1.0
 """The clients work for this long before the first episode."""
 USUAL_FAILOVER_S: Final = 2.0
@@ -34,14 +33,14 @@ def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
     """Return the ranks that each role stands for.
 
     Each side is a minority, and has a majority together with the pivot. So a scenario that is written for three nodes
-    means the same on five.
+    means the same on five. In a smaller cluster, a node has several roles.
     """
-    side = (len(nodes) - 1) // 2
+    side = max(1, (len(nodes) - 1) // 2)
     return {
         "old-leader": nodes[:1],
         "old-side": nodes[:side],
-        "pivot": nodes[side:-side],
-        "middle": nodes[side : side + 1],
+        "pivot": nodes[side:-side] or nodes[-1:],
+        "middle": nodes[side : side + 1] or nodes[-1:],
         "new-side": nodes[-side:],
         "follower": nodes[-1:],
     }
@@ -55,8 +54,8 @@ def plan_scenario(
     Raises:
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.
     """
-    if len(nodes) < NODES_MIN:
-        raise UsageError(f"the scenario {name} needs at least {NODES_MIN} nodes", "use more nodes")
+    if len(nodes) < (least := scenario.facts.nodes_min):
+        raise UsageError(f"the scenario {name} needs at least {least} nodes", "use more nodes")
     tables = []
     for number, table in enumerate(scenario.faults, 1):
         try:
@@ -83,7 +82,7 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             least, most = family(table.kind).spans_ms.get(f"{key}_ms", (-math.inf, math.inf))
             params[f"{key}_ms"] = min(max(least, round(value * failover_s * 1000)), most)
         elif key in ("nodes", "order") and isinstance(value, list):
-            named = [rank for each in value for rank in ranks.get(str(each), [each])]
+            named = [*dict.fromkeys(rank for each in map(str, value) for rank in ranks.get(each, [each]))]
             if unknown := [each for each in named if each not in (*nodes, MOMENT)]:
                 raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
             params[key] = named + [each for each in nodes if key == "order" and each not in named]

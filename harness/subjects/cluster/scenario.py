@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.findings import verdict_of
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history import checks
@@ -22,8 +23,8 @@ from kingslayer.history.history import History
 from kingslayer.history.op import STATUS
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import family
-from kingslayer.nemesis.scenarios import Facts, Scenario, scenario_in
-from kingslayer.nemesis.scenarios.episodes import NODES_MIN, USUAL_FAILOVER_S
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Facts, Scenario, scenario_in
+from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
@@ -37,6 +38,8 @@ OP_TIMEOUT_S_MIN: Final = 0.25
 SEEN_WITHIN_NS: Final = 300_000_000
 """A leader shows only in the next status that is asked for."""
 PATIENCE_S: Final = 30.0
+OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
+"""A system with one of these workloads is a general store."""
 
 
 def suited(config: RunConfig) -> RunConfig:
@@ -46,16 +49,35 @@ def suited(config: RunConfig) -> RunConfig:
     return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
 
 
-def workloads_of(scenario: Scenario, fitting: Collection[str]) -> list[str]:
-    """Return the workloads with which the suite runs a scenario: the first ones of its list that fit the system."""
-    return [name for name in scenario.facts.workloads if name in fitting][: scenario.facts.runs]
+def is_store(system: System, fitting: Collection[str]) -> bool:
+    """Return whether a system is a general store. Its locks and tasks are keys, which any one workload covers."""
+    return not (is_users(system) and OF_STORES.isdisjoint(fitting))
+
+
+def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
+    """Return those of a system's workloads with which the suite runs a scenario."""
+    facts = scenario.facts
+    best = [name for name in facts.seeing() if name in fitting][: facts.runs]
+    more = () if is_store(system, fitting) else facts.also
+    return best + [name for name in more if name in fitting and name not in best]
+
+
+def concerns(scenario: Scenario, system: System) -> bool:
+    """Return whether the system has the parts that a scenario is about. If not, the suite does not even list it."""
+    return not scenario.facts.services or _has_services(system)
+
+
+def _has_services(system: System) -> bool:
+    return bool(getattr(system, "services", ()))
 
 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
     """Return why a scenario cannot be played, even if a user asks for it; empty if it can. See `why_unfit`."""
-    if nodes < NODES_MIN:
-        return f"it needs at least {NODES_MIN} nodes"
-    if scenario.facts.new_leaders and not isinstance(system, HasStatus):
+    if not concerns(scenario, system):
+        return "it needs a service that the nodes share, such as a database"
+    if nodes < scenario.facts.nodes_min:
+        return f"it needs at least {scenario.facts.nodes_min} nodes"
+    if scenario.facts.new_leaders and nodes >= NODES_FOR_FAILOVER and not isinstance(system, HasStatus):
         return (
             "it needs to know which node is the leader; add [status] to the system's TOML file, or "
             "implement HasStatus in Python"
@@ -70,25 +92,29 @@ def why_unfit(
 ) -> str:
     """Return why the suite leaves out a scenario; empty if it fits.
 
+    What the system is comes before what the user could add, so that nobody follows advice in vain.
+
     Args:
         scenario, system, nodes: of the run.
         fitting: the workloads that the system can have.
         impossible: the reason for each family of faults that cannot come.
     """
-    if why := why_unplayable(scenario, system, nodes, impossible):
-        return why
-    if not workloads_of(scenario, fitting):
-        return f"it needs the facets of one of the workloads {', '.join(scenario.facts.workloads)}"
-    info = info_of(system)
+    info, facts = info_of(system), scenario.facts
+    if facts.consensus and _has_services(system) and not isinstance(system, HasStatus):
+        return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
+    if not workloads_of(scenario, system, fitting):
+        return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
         if info.survives and name not in info.survives:
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
-        if Effect.DAMAGES_DATA in family(name).effects and not info.detects_damage:
-            return (
-                "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
-                "system's TOML file or `info`"
-            )
-    return ""
+    reasons = [why_unplayable(scenario, system, nodes, impossible)]
+    damages = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
+    if damages and not info.detects_damage and nodes >= facts.nodes_min:
+        reasons.append(
+            "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
+            "system's TOML file or `info`"
+        )
+    return "; and ".join(filter(None, reasons))
 
 
 async def measure_failover(cluster: Cluster) -> float | None:
@@ -97,7 +123,7 @@ async def measure_failover(cluster: Cluster) -> float | None:
     It is done before the first operation, so the history has no trace of it.
     """
     loop, leader = asyncio.get_running_loop(), await cluster.leader()
-    if leader not in cluster.nodes:
+    if leader not in cluster.nodes or len(cluster.names) < NODES_FOR_FAILOVER:
         return None
     pause = family("pause").make(cluster, {"target": "one", "nodes": [leader]})
     try:
@@ -122,7 +148,7 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str]) -> None:
 
 async def timed(config: RunConfig, facts: Facts, cluster: Cluster) -> tuple[RunConfig, Schedule, float]:
     """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds."""
-    measured_s = await measure_failover(cluster)
+    measured_s = None if facts.services else await measure_failover(cluster)
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
     failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
     schedule = plan_run(config, failover_s=failover_s)
@@ -146,6 +172,7 @@ class Reached:
     facts: Facts | None
     schedule: Schedule
     name: str = "scenario"
+    nodes: int = NODES_FOR_FAILOVER
 
     def check(self, history: History) -> Verdict:
         """Return valid if an episode was complete, and else unknown."""
@@ -157,10 +184,11 @@ class Reached:
         for step in self.schedule.steps:
             episodes[step.episode].append(windows.get(step.fault))
         elections = _elections(history)
+        wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
         for faults in episodes.values():
             if len(came := [each for each in faults if each]) == len(faults):
                 start_ns, end_ns = min(each.inject_ns for each in came), max(each.end_ns or 0 for each in came)
-                if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= self.facts.new_leaders:
+                if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= wanted:
                     played += 1
         if played:
             return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=played)])

@@ -194,8 +194,8 @@ class Session:
         name, cannot = config.nemesis[0], impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, cannot):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
-        if config.workload not in scenario.facts.workloads:
-            seeing = ", ".join(scenario.facts.workloads)
+        if config.workload not in scenario.facts.seeing():
+            seeing = ", ".join(scenario.facts.seeing())
             observer.warn(
                 f"the workload {config.workload} may miss the bug that {name} looks for; these can detect it: {seeing}"
             )
@@ -362,6 +362,16 @@ def fitting_workloads(system: System) -> list[str]:
     unfit = workloads.BUILT_ON_CAS if _cas_lack(system) else ()
     names = [name for name in workloads.fitting(system.facets) if name not in unfit]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
+
+
+def default_workload(config: RunConfig) -> str:
+    """Return the workload for a run whose user names none: the usual one, or else the best one that the system has."""
+    system = _conforming(system_of(config), config.system)
+    fitting = fitting_workloads(system)
+    scenario = scenario_in(config.nemesis)
+    wanted = scenario.facts.seeing() if scenario else [config.workload]
+    possible = {*fitting, *(name for name in workloads.ON_REQUEST if name in system.facets)}
+    return next((name for name in (*wanted, *fitting) if name in possible), config.workload)
 
 
 def workloads_for_bug(system: System, bug: object) -> list[str]:

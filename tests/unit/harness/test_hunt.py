@@ -112,7 +112,8 @@ def test_all_workloads_scenarios_and_families_have_their_turn():
         (("blackout",), {}, ["blackout"], []),
         (("pause",), {}, OF_PAUSES, ["pause"]),
         (("pause", "blackout"), {}, ["blackout", *OF_PAUSES], ["pause"]),
-        (("pause",), {"nodes": 1}, [], ["pause"]),
+        (("pause",), {"nodes": 1}, ["leases-under-pauses"], ["pause"]),
+        (("partition",), {"nodes": 2}, ["leader-in-minority"], ["partition"]),
         (("mine.toml",), {}, ["mine.toml"], []),
     ],
 )

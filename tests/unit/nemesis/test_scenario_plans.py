@@ -78,7 +78,7 @@ def test_a_scenario_that_does_not_fit_says_what_it_needs():
     """Nodes, a workload, a status, or a fault."""
     plain, frail = SimpleNamespace(), SimpleNamespace(info=SystemInfo(survives=("kill",)))
     assert why_unfit(shipped("blackout"), plain, 3, ["register"], {}) == ""
-    assert gives(why_unfit(shipped("blackout"), plain, 2, ["register"], {}), "3 nodes")
+    assert gives(why_unfit(shipped("split-votes"), plain, 2, ["register"], {}), "3 nodes")
     assert gives(why_unfit(shipped("blackout"), plain, 3, ["watch"], {}), "register")
     assert gives(why_unfit(shipped("blackout"), plain, 3, ["register"], {"power": "no root"}), "power", "no root")
     assert gives(why_unfit(shipped("blackout"), frail, 3, ["register"], {}), "power", "survives")
