@@ -153,7 +153,8 @@ def test_a_signal_before_the_clients_start(tmp_path: Path) -> None:
 
 def test_a_signal_while_nodes_are_waited_for(tmp_path: Path) -> None:
     """What was recorded is checked at once, without the final reads."""
-    with running(tmp_path, "waiting for every node", "stuck:NeverReady", "--time-limit", "1", "--json") as child:
+    words = ("stuck:NeverReady", "--time-limit", "1", "--nemesis", "pause", "--seed", "1", "--json")
+    with running(tmp_path, "waiting for every node", *words) as child:
         child.send_signal(signal.SIGINT)
         assert child.wait(SOON_S / 2) == 130
     assert json.loads((tmp_path / "out").read_text())["verdict"] == "unknown"
