@@ -4,9 +4,10 @@ list."""
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final
+from typing import Any, Final
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
 from kingslayer.workloads.append import AppendWorkload
 from kingslayer.workloads.election import ElectionWorkload
@@ -21,7 +22,7 @@ from kingslayer.workloads.set import SetWorkload
 from kingslayer.workloads.task_claim import TaskClaimWorkload
 from kingslayer.workloads.transactions import BankWorkload, TxnAppendWorkload, TxnRegisterWorkload
 from kingslayer.workloads.watch import WatchWorkload
-from kingslayer.workloads.workload import Workload, WorkloadFactory
+from kingslayer.workloads.workload import FEATURES, Workload, WorkloadFactory
 
 WORKLOADS: Mapping[str, WorkloadFactory] = {
     "register": RegisterWorkload,
@@ -77,9 +78,18 @@ def find(name: str) -> WorkloadFactory:
     return known[name]
 
 
+def make(name: str, options: Mapping[str, Any], features: Features | None = None) -> Workload:
+    """Return a new workload for a facet with these features.
+
+    Raises:
+        UsageError: there is no such workload, or an option is wrong.
+    """
+    return find(name)(options if features is None else {**options, FEATURES: features})
+
+
 def fitting(facets: Collection[str]) -> list[str]:
     """Return the names of the workloads that a system with these facets runs unless the user names some."""
-    return [name for name, make in WORKLOADS.items() if all(facet in facets for facet in make({}).facets)]
+    return [name for name, factory in WORKLOADS.items() if all(facet in facets for facet in factory({}).facets)]
 
 
 __all__ = ["WORKLOADS", "Workload", "WorkloadFactory", "find", "fitting"]

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
-from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.errors import ContractError, Definite, Indefinite, UsageError
 from kingslayer.api.facets import Facet
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Generator
@@ -14,6 +15,10 @@ from kingslayer.workloads.canaries import Canary
 
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for this long is stuck."""
+
+FEATURES: Final = "facet features"
+LONG_TTL_S: Final = 10.0
+"""If the server chooses a longer time to live, the clients of a run do not wait for it."""
 
 KEYS: Final = ("6", "3", "2", "1")
 """The values of the option `keys`, the default first: how many keys the clients use at a time."""
@@ -68,6 +73,12 @@ class Traits(NamedTuple):
     why_no_canary: str = ""
 
 
+def features_in(options: Mapping[str, Any]) -> Features:
+    """Return the features of a workload's facet. `workloads.make` puts them among its options."""
+    features: Features = options.get(FEATURES, FULL)
+    return features
+
+
 def traits_of(workload: Workload) -> Traits:
     """Return the traits of a workload."""
     return getattr(workload, "traits", Traits())
@@ -104,6 +115,14 @@ class FacetClient:
     async def close(self) -> None:
         """Close the facet."""
         await self._facet.close()
+
+    async def reconnect(self) -> None:
+        """Close the facet and open it again, which ends whatever is bound to its connection."""
+        await self._facet.close()
+        try:
+            await self._facet.open()
+        except Definite as error:  # the client is useless now, and only an unknown outcome replaces it
+            raise Indefinite(error.error) from None
 
     async def alive(self) -> None:
         """Return at once; if this client's process is frozen, return when it runs again.

@@ -85,6 +85,7 @@ from kingslayer.job import run_job_async as run_job_async
 from kingslayer.options.config import RunConfig as RunConfig
 from kingslayer.options.config import Schedule as Schedule
 from kingslayer.options.config import Step as Step
+from kingslayer.api.features import Features as Features
 from kingslayer.options.config import When as When
 
 __version__: str

@@ -13,7 +13,7 @@ from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
-from kingslayer.clusters.systems.described.facet import DescribedFacet
+from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
 from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChannel
 from kingslayer.clusters.systems.described.operations import Operation, operations_of
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
@@ -70,7 +70,9 @@ class Clients:
                     f"{where}: the {name} operations are defined twice, by this table and by the client program",
                     f"remove this table, or remove {name} from `facets` in [client]",
                 )
-            operations = operations_of(name, raw, client, description.placeholders, where)
+            operations = operations_of(
+                name, raw, client, description.placeholders, where, description.info.features_of(name)
+            )
             self.facets[name], self.sources[name] = partial(self._by_http, name, operations), where
         if not self.facets:
             hint = (
@@ -131,7 +133,14 @@ class Clients:
             self.facets[name], self.sources[name] = partial(self._by_program, name), where
 
     def _by_program(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:
-        return DescribedFacet(name, self.program(name, node))
+        return self._facet(name, self.program(name, node), options)
 
     def _by_http(self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]) -> Facet:
-        return DescribedFacet(name, CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name]))
+        channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
+        return self._facet(name, channel, options)
+
+    def _facet(self, name: str, channel: Channel, options: Mapping[str, Any]) -> Facet:
+        features = self._description.info.features_of(name)
+        if name != "tasks":
+            return DescribedFacet(name, channel, features)
+        return DescribedFacet(name, channel, features, features.ttl_s or float(options.get("timeout", 1)))

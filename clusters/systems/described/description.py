@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -15,6 +15,7 @@ from kingslayer.api.facets import PROTOCOLS
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
+from kingslayer.clusters.systems.described.features import take_features
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import require_known, table
 from kingslayer.options.settings_files import read_toml
@@ -195,13 +196,14 @@ def read_description(file: str) -> Description:
             )
     path = Path(file).absolute()
     server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
+    features = take_features(requests, client.facets if client.program else (), file)
     found = Description(
         file=file,
         folder=path.parent.resolve(),
         name=top.name or default_name(file),
         version=top.version,
         defaults={name: str(values[0]) for name, values in listed.items()},
-        info=_info(top, server, client, requests.get("register")),
+        info=replace(_info(top, server, client, requests.get("register")), features=features),
         server=server,
         client=client,
         requests=requests,

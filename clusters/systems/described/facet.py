@@ -12,8 +12,11 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, unreadable
+from kingslayer.api.facets import Claim
+from kingslayer.api.features import FULL, PARTS, Features
 from kingslayer.clusters.systems.described.exchanges import shown
-from kingslayer.clusters.systems.described.methods import BUILT_IN, GIVEN, Method, methods_of
+from kingslayer.clusters.systems.described.features import PAGE
+from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, methods_of
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 
 POLL_S: Final = 0.05
@@ -65,11 +68,15 @@ class DescribedFacet:
     Args:
         facet: its name, such as "lock".
         channel: not opened yet.
+        timeout_s: of a claim. Many task queues take it with the claim or the heartbeat, and not with the task.
     """
 
-    def __init__(self, facet: str, channel: Channel) -> None:
-        self._channel = channel
-        self._methods = methods_of(facet)
+    def __init__(self, facet: str, channel: Channel, features: Features = FULL, timeout_s: float = 1.0) -> None:
+        self.features, self._channel = features, channel
+        self._methods = methods_of(facet, has_server_ids="server_ids" in features)
+        self._is_plain_queue = facet == "tasks" and not features.is_full(facet)
+        self._added = {"ttl_s": timeout_s} if facet == "tasks" and features != FULL else {}
+        self._waits = facet != "lock" or "try_acquire" in features
         for name, method in self._methods.items():
             setattr(self, name, partial(self._stream if method.is_stream else self._call, method))
 
@@ -82,14 +89,16 @@ class DescribedFacet:
         await self._channel.close()
 
     async def _call(self, method: Method, *given: Any) -> Any:
-        arguments, waits = _named(method, given), method.name in WAITING
+        arguments, waits = _named(method, given) | self._added, self._waits and method.name in WAITING
         while True:
             try:
                 return self._typed(method, arguments, await self._channel.ask(method, arguments))
             except Unsupported:
                 self._require_built_in(method)
                 method = self._methods["try_acquire"]
-            except AnsweredNo:
+            except AnsweredNo as refusal:
+                if self._is_plain_queue:
+                    refusal.observed = None  # the server has looked
                 if method.returns is bool:
                     return False
                 if method.may_be_none:
@@ -113,11 +122,13 @@ class DescribedFacet:
     def _require_built_in(self, method: Method) -> None:
         if BUILT_IN.get(method.facet) != method.name:
             what = f"{self._channel.source} does not support {method.facet}.{method.name}"
-            way_out = (
-                "set cas = false in [client]"
-                if method.name == "cas"
-                else f"remove {method.facet} from `facets` in [client]"
-            )
+            way_out = f"remove {method.facet} from `facets` in [client]"
+            if method.name == "cas":
+                way_out = "set cas = false in [client]"
+            elif method.name in PARTS.get(method.facet, ()):
+                way_out = (
+                    f"list only the optional parts that it has, as has = [...] in [client.{method.facet}]: see {PAGE}"
+                )
             hint = f"implement it, or {way_out}"
             raise ContractError(what, hint) from None
 
@@ -131,6 +142,10 @@ class DescribedFacet:
             return True
         if isinstance(result, dict) and method.name in GIVEN:
             result = {field: arguments[name] for field, name in GIVEN[method.name].items()} | result
+        if isinstance(result, dict) and (field := DEFAULTED.get(method.name)):
+            result = {field: arguments[field]} | result
+        if isinstance(result, dict) and method.struct is Claim and type(task := result.get("task")) is int:
+            result = {"id": task} | result | {"task": str(task)}
         try:
             return msgspec.convert(result, method.returns, strict=False)  # many servers send numbers as strings
         except msgspec.ValidationError as error:

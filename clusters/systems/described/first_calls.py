@@ -13,10 +13,12 @@ from functools import partial
 from typing import Any, Final
 
 from kingslayer.api.errors import ClientError, ContractError, NotLeader, OpError
-from kingslayer.api.facets import Range
+from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.facets import Claim, Range, Task
+from kingslayer.api.features import FULL
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems.described.exchanges import listening, shown
-from kingslayer.clusters.systems.described.facet import AnsweredNo
+from kingslayer.clusters.systems.described.facet import AnsweredNo, DescribedFacet
 from kingslayer.clusters.systems.described.program import OPEN_S
 
 PATIENCE_S: Final = 15.0
@@ -25,9 +27,6 @@ CALL_S: Final = 3.0
 PAUSE_S: Final = 0.1
 TTL_S: Final = 3.0
 READS_MAX: Final = 50
-
-Call = Callable[..., Awaitable[Any]]
-"""Calls the method with this name, with the further arguments."""
 
 
 async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
@@ -46,15 +45,16 @@ async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
 
 
 async def _lock(call: Call, key: str) -> None:
-    grant = await call("try_acquire", key, TTL_S)
+    ttl_s = call.features.ttl_s or TTL_S
+    grant = await call("try_acquire" if "try_acquire" in call.features else "acquire", key, ttl_s)
     await call("is_held", grant)
-    await call("extend", grant, TTL_S)
+    await call("extend", grant, ttl_s)
     await call("release", grant)
 
 
 async def _election(call: Call, key: str) -> None:
     await call("leader", key)
-    leadership = await call("campaign", key, "first", TTL_S)
+    leadership = await call("campaign", key, "first", call.features.ttl_s or TTL_S)
     await call("leader", key)
     await call("renew", key, leadership)
     await call("resign", key, leadership)
@@ -62,9 +62,43 @@ async def _election(call: Call, key: str) -> None:
 
 async def _leases(call: Call, key: str) -> None:
     await call("read", key)
-    lease = await call("grant", TTL_S)
+    lease = await call("grant", call.features.ttl_s or TTL_S)
     await call("keep_alive", lease.id)
     await call("revoke", lease.id)
+
+
+async def _tasks(call: Call, key: str) -> None:
+    if call.features.is_full("tasks"):
+        await call("status", key)
+        return
+    first = await _one_task(call, f"{key}-a")
+    if first == await _one_task(call, f"{key}-b"):
+        raise _UnknownTask(f"the server gave two tasks the id {first}, and a claim names only that id")
+
+
+async def _one_task(call: Call, name: str) -> str:
+    """Submit a task and complete it, together with those that earlier tries have left. Return what its claim named."""
+    chosen = await call("submit", Task(name, payload=name, retries_max=3, timeout_s=call.features.ttl_s or TTL_S))
+    if "server_ids" in call.features and type(chosen) not in (str, int):
+        raise _NoId(f"it returned {shown(chosen)} as the id of the task")
+    known_as = chosen if "server_ids" in call.features else name
+    if "status" in call.features and await call("status", known_as) is None:
+        raise _NoId("it does not find a task that was just submitted")
+    for _ in range(READS_MAX):
+        try:
+            claim: Claim = await call("claim", "first", [], None)
+        except AnsweredNo:
+            await asyncio.sleep(PAUSE_S)
+            continue
+        if not claim.task.startswith(TRIAL_PREFIX) and "server_ids" not in call.features:
+            raise _UnknownTask(f"it returned the task {shown(claim.task)} after {shown(name)} was submitted")
+        await call("status", known_as)
+        await call("heartbeat", claim)
+        await call("complete", claim, 1)
+        await call("status", known_as)
+        if claim.task in (name, str(known_as)):
+            return claim.task
+    raise _UnknownTask("it never returned the task that was just submitted")
 
 
 async def _log(call: Call, key: str) -> None:
@@ -78,7 +112,7 @@ FIRST_CALLS: Final[Mapping[str, Callable[[Call, str], Awaitable[Any]]]] = {
     "election": _election,
     "leases": _leases,
     "watch": lambda call, key: call("revision"),
-    "tasks": lambda call, key: call("status", key),
+    "tasks": _tasks,
     "transactions": lambda call, key: call("transact", [["r", key, None]]),
     "keyspace": lambda call, key: call("commit", [Range(key, f"{key}!")]),
     "membership": lambda call, key: call("members"),
@@ -100,10 +134,10 @@ async def require_answers(
     first_calls = partial(_register, has_cas=has_cas) if name == "register" else FIRST_CALLS[name]
     why = None
     for number, node in enumerate(itertools.cycle(nodes)):
-        client = _Client(make(node, {}))
+        client = Call(name, make(node, {}))
         try:
-            await client.call("open")
-            await first_calls(client.call, f"0-kingslayer-{name}-{number}")  # it sorts before the keys of workloads
+            await client("open")
+            await first_calls(client, f"{TRIAL_PREFIX}{name}-{number}")
             return
         except (OpError, OSError) as error:
             if why is None or not isinstance(error, NotLeader):  # the leader's answer explains more
@@ -119,6 +153,10 @@ async def require_answers(
 def _hint(error: Exception) -> str:
     if isinstance(error, _Explained):
         return error.hint
+    if isinstance(error, ClientError) and error.error.endswith("at state"):
+        return (
+            'translate the names in the request `status`, as in states = { queued = "submitted", done = "completed" }'
+        )
     if isinstance(error, ClientError):
         return "correct the location in `result`, or list this response under `no` or `fail`"
     return "correct the client; if this is a normal negative response, such as for a missing key, list it under `no`"
@@ -144,15 +182,31 @@ class _NeverRead(_Explained):
     hint = "check that read and write name the same key; a request to a wrong URL can also look like a missing key"
 
 
-class _Client:
-    """A facet whose calls have a time limit. `method` names the last one, and `heard` has its request and answer."""
+class _UnknownTask(_Explained):
+    hint = 'submit {task.id} as the payload, and read it back in `claim`: result = { task = "/payload", id = "/id" }'
 
-    def __init__(self, facet: Any) -> None:
-        self.facet = facet
+
+class _NoId(_Explained):
+    hint = 'if the server chooses the ids of tasks, give their location in `submit`, as in result = "/id"'
+
+
+class Call:
+    """Calls the methods of a facet by name, each with a time limit. It skips those that the service lacks.
+
+    Attributes:
+        method, heard: the name of the last call, and its request and answer.
+    """
+
+    def __init__(self, name: str, facet: Any) -> None:
+        self._name, self.facet = name, facet
+        self.features = facet.features if isinstance(facet, DescribedFacet) else FULL
         self.method = ""
         self.heard: Sequence[str] = ()
 
-    async def call(self, method: str, *arguments: Any) -> Any:
+    async def __call__(self, method: str, *arguments: Any) -> Any:
+        """Return the result of one call."""
+        if not self.features.has_method(self._name, method):
+            return None
         self.method, limit_s = method, OPEN_S if method == "open" else CALL_S
         try:
             async with asyncio.timeout(limit_s) as limit:

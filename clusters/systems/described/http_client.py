@@ -10,14 +10,19 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, unreadable
-from kingslayer.api.facets import Grant
+from kingslayer.api.facet_values import PRIORITIES
+from kingslayer.api.facets import Claim, Grant, Task
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
+from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_VERSION, Operation
 from kingslayer.clusters.systems.described.requests import told
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
+
+_NOTHING: Final = (b"", b"null", b"[]", b"{}")
+"""The bodies with which a successful claim says that there is no task."""
 
 
 class HttpChannel:
@@ -48,15 +53,24 @@ class HttpChannel:
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """See Channel."""
-        answer = await self._send(method.name, arguments)
-        result = answer.result()
-        if method.struct is Grant and isinstance(result, dict):
-            result.setdefault("id", self._values["client"])
-        return result
+        return (await self._send(method.name, arguments)).result()
 
     def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
         """See Channel."""
         raise Unsupported
+
+    async def _new_session(self, arguments: Arguments) -> Any:
+        """Return the id of a new session; None if the description has no such request.
+
+        Raises:
+            Definite: there is no answer. A session alone holds nothing.
+        """
+        if SESSION not in self._operations:
+            return None
+        try:
+            return (await self._send(SESSION, arguments)).result()
+        except (Indefinite, AnsweredNo) as error:
+            raise Definite(f"the request `{SESSION}` failed: {error.error}") from None
 
     async def _send(self, name: str, arguments: Arguments) -> _Answer:
         """Send the request with this name, once. Return an answer that says yes or no, or raise what `ask` does."""
@@ -164,21 +178,62 @@ class RegisterChannel(HttpChannel):
         return seen.version
 
 
-class ElectionChannel(HttpChannel):
-    """An election, which remembers the lease of each campaign."""
+class LockChannel(HttpChannel):
+    """A lock. Each grant has its own session, so that renewing or ending one affects no other lock."""
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
-        self._leases: dict[str, Any] = {}
+        self._sessions: dict[str, Any] = {}
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """See Channel."""
-        election = arguments["election"]
-        result = await super().ask(method, arguments | {f"leadership.{LEASE}": self._leases.get(election)})
+        if method.name not in self._operations:
+            raise Unsupported
+        if method.struct is not Grant:
+            return await super().ask(method, arguments | {SESSION: self._sessions.get(arguments["grant"].key)})
+        session = await self._new_session(arguments)
+        result = await super().ask(method, arguments | {SESSION: session})
+        self._sessions[arguments["key"]] = session
+        if isinstance(result, dict):
+            result.setdefault("id", self._values["client"] if session is None else session)
+        return result
+
+
+class ElectionChannel(HttpChannel):
+    """An election, which remembers the lease, the session and the time to live of each campaign."""
+
+    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+        super().__init__(operations, values, source)
+        self._won: dict[str, Arguments] = {}
+
+    async def ask(self, method: Method, arguments: Arguments) -> Any:
+        """See Channel."""
+        election, lease = arguments["election"], f"leadership.{LEASE}"
+        known = self._won.get(election, {lease: None}) | arguments
+        if method.name == "campaign":
+            known[SESSION] = await self._new_session(known)
+        result = await super().ask(method, known)
         if isinstance(result, dict) and method.name == "campaign":
-            self._leases[election] = result.pop(LEASE, None)
+            self._won[election] = known | {lease: result.pop(LEASE, None)}
         elif isinstance(result, dict) and method.name == "leader" and result.get("id") in (None, ""):
             return None
+        return result
+
+
+class TasksChannel(HttpChannel):
+    """A task queue. Each claim has its own session, such as the registration of a worker."""
+
+    _session: Any = None
+
+    async def ask(self, method: Method, arguments: Arguments) -> Any:
+        """See Channel."""
+        session = await self._new_session(arguments) if method.name == "claim" else self._session
+        answer = await self._send(method.name, arguments | {SESSION: session})
+        if method.name == "claim" and not answer.reply.may_be_cut and answer.reply.body.strip() in _NOTHING:
+            answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
+        result, self._session = answer.result(), session
+        if isinstance(result, dict) and method.name == "status" and "state" in result:
+            result["state"] = answer.operation.states.get(str(result["state"]), result["state"])
         return result
 
 
@@ -226,6 +281,8 @@ class LogChannel(HttpChannel):
 
 CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
     "register": RegisterChannel,
+    "lock": LockChannel,
+    "tasks": TasksChannel,
     "election": ElectionChannel,
     "queue": QueueChannel,
     "log": LogChannel,
@@ -239,7 +296,17 @@ def _flat(arguments: Arguments) -> Arguments:
     for name, value in arguments.items():
         if isinstance(value, msgspec.Struct):
             values |= {f"{name}.{field}": item for field, item in msgspec.structs.asdict(value).items()}
+    if isinstance(task := arguments.get("task"), Task):
+        values["task.timeout_s"], values["task.timeout_ms"] = _whole(task.timeout_s), math.ceil(task.timeout_s * 1000)
+        values["task.rank"], values["task.attempts_max"] = PRIORITIES - task.priority, task.retries_max + 1
+    if isinstance(claim := arguments.get("claim"), Claim) and str(claim.id) == claim.task:
+        values["claim.task"] = claim.id  # a number stays a number
     if (ttl_s := values.get("ttl_s")) is not None:
         values["ttl_ms"] = math.ceil(ttl_s * 1000)  # never less than asked for, or a correct lock would end early
-        values["ttl_s"] = int(ttl_s) if ttl_s == int(ttl_s) else ttl_s  # many servers refuse 3.0 as an integer
+        values["ttl_s"] = _whole(ttl_s)
     return values
+
+
+def _whole(seconds: float) -> float:
+    """Return a whole number as an int, because many servers refuse 3.0 as an integer."""
+    return int(seconds) if seconds == int(seconds) else seconds

@@ -11,13 +11,16 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kingslayer.api.facets import PROTOCOLS
+from kingslayer.api.facets import functions_of
 
 BUILT_IN: Final = {"lock": "acquire", "election": "watch"}
 """By facet, the method that a description may leave out: it is built from try_acquire, or from leader."""
 
 GIVEN: Final = {"acquire": {"key": "key"}, "try_acquire": {"key": "key"}, "campaign": {"id": "candidate"}}
 """By method, the fields of its result that only repeat an argument, so that no answer has to."""
+
+DEFAULTED: Final = {"claim": "worker", "offer": "worker", "steal": "worker", "grant": "ttl_s"}
+"""By method, a field of its result that is the argument of the same name, unless the answer has it."""
 
 
 class Method(NamedTuple):
@@ -51,18 +54,19 @@ class Method(NamedTuple):
 
 
 @cache
-def methods_of(facet: str) -> Mapping[str, Method]:
+def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Method]:
     """Return the methods of a facet by name, without `open` and `close`."""
     found = {}
-    for name, function in vars(PROTOCOLS[facet]).items():
-        if isinstance(function, types.FunctionType) and not name.startswith("_"):
-            arguments = typing.get_type_hints(function)
-            returns = arguments.pop("return")
-            is_stream = typing.get_origin(returns) is AsyncIterator
-            parameters = inspect.signature(function).parameters.values()
-            defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
-            item = typing.get_args(returns)[0] if is_stream else returns
-            found[name] = Method(facet, name, arguments, defaults, item, is_stream)
+    for name, function in functions_of(facet).items():
+        arguments = typing.get_type_hints(function)
+        returns = arguments.pop("return")
+        if name == "submit" and not has_server_ids:
+            returns = types.NoneType
+        is_stream = typing.get_origin(returns) is AsyncIterator
+        parameters = inspect.signature(function).parameters.values()
+        defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+        item = typing.get_args(returns)[0] if is_stream else returns
+        found[name] = Method(facet, name, arguments, defaults, item, is_stream)
     return found
 
 

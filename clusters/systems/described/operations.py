@@ -10,15 +10,20 @@ import msgspec
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Grant
+from kingslayer.api.features import FULL, Features
 from kingslayer.clusters.systems.described.exchanges import shown
-from kingslayer.clusters.systems.described.methods import BUILT_IN, GIVEN, Method, is_struct, methods_of
-from kingslayer.clusters.systems.described.requests import HttpDefaults, Place, Request, RequestTable
+from kingslayer.clusters.systems.described.features import SESSION, WITH_SESSIONS
+from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, is_struct, methods_of
+from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults, Place, Request, RequestTable
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.shared.http import Reply
 
 CREATE: Final = "create"
 """An optional request of a register: the cas that expects no value. Many servers have another request for that."""
+
+GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
+"""The methods that need a session first, if the description has that request."""
 
 LEASE: Final = "lease"
 """An optional field in the result of a campaign, which `renew` and `resign` get as {leadership.lease}."""
@@ -35,6 +40,7 @@ FURTHER: Final = {
     "dequeue": ("receipt",),
     "poll": ("offset", "message"),
     "send": ("first_offset",),
+    "status": ("states",),
 }
 """By method, the keys that only its request has."""
 
@@ -47,6 +53,7 @@ class _OperationTable(RequestTable, kw_only=True):
     offset: str | None = None
     message: str | None = None
     first_offset: Literal[0, 1] | None = None
+    states: dict[str, Literal["submitted", "claimed", "completed", "failed"]] | None = None
 
 
 class Operation:
@@ -62,6 +69,7 @@ class Operation:
     Attributes:
         places: by key, the places that the table gives besides `result`.
         first_offset: of a log, as the server counts.
+        states: of a task, by the server's names for them.
         may_create: False for a cas whose table has `create = false`.
 
     Raises:
@@ -75,6 +83,10 @@ class Operation:
         self.places = _further_places(method, given, known, where)
         self.may_create, self._lists_no = True, given.no is not None
         self.first_offset = 1 if given.first_offset is None else given.first_offset
+        self.states, self.reads_headers = given.states or {}, HEADER in str(given.result)
+        if method.name in ("submit", SESSION) and isinstance(given.result, dict):
+            require_keys(given.result, ["id"], ["id"], f"{where} result")
+            given.result = given.result["id"]
         self._fields: dict[str, Place] | None = None
         self._whole: Place | None = None
         self._succeeded: Place | None = None
@@ -86,7 +98,7 @@ class Operation:
             raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
         elif given.result is not None or method.returns not in (bool, types.NoneType):
             self._whole = Place(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
-        has_id = self._fields is None or "id" in self._fields or "client" in self.request.placeholders
+        has_id = self._fields is None or "id" in self._fields or {"client", SESSION} & self.request.placeholders
         if method.struct is Grant and not has_id:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
@@ -114,15 +126,17 @@ class Operation:
 
 
 def operations_of(
-    facet: str, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str
+    facet: str, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str, features: Features = FULL
 ) -> dict[str, Operation]:
     """Return the operations in the table of a facet, by name. The arguments are those of an Operation.
 
     Raises:
         UsageError: the description is wrong.
     """
-    methods = {name: method for name, method in methods_of(facet).items() if not method.is_stream}
-    required = [name for name in methods_of(facet) if name not in (BUILT_IN.get(facet), "cas")]
+    every = methods_of(facet, has_server_ids="server_ids" in features)
+    methods = {name: method for name, method in every.items() if not method.is_stream}
+    emulated = BUILT_IN.get(facet) if facet != "lock" or "try_acquire" in features else None
+    required = [name for name in every if name not in (emulated, "cas") and features.has_method(facet, name)]
     if set(required) - set(methods):
         raise UsageError(
             f"{where}: {facet} has a streaming operation, which cannot be described as an HTTP request",
@@ -130,11 +144,16 @@ def operations_of(
         )
     if facet == "register":
         methods[CREATE] = methods["cas"]
+    if facet in WITH_SESSIONS:
+        grant = next(methods[name] for name in GRANTS if name in methods)
+        methods[SESSION] = grant._replace(name=SESSION, returns=Any)
     require_keys(raw, methods, required, where)
     if facet == "register":
         _check_cas(raw, where)
     found = {
-        name: Operation(methods[name], each, defaults, [*known, *_remembered(name, raw)], f"{where} {name}")
+        name: Operation(
+            methods[name], each, defaults, [*known, *_remembered(name, raw), *_of_session(name, raw)], f"{where} {name}"
+        )
         for name, each in raw.items()
         if not (name == CREATE and each is False)
     }
@@ -169,6 +188,10 @@ def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:
     return []
 
 
+def _of_session(name: str, raw: Mapping[str, Any]) -> list[str]:
+    return [SESSION] if SESSION in raw and name not in (SESSION, "leader", "submit", "status") else []
+
+
 def _further_places(method: Method, given: _OperationTable, known: Collection[str], where: str) -> dict[str, Place]:
     places = {}
     for owner, keys in FURTHER.items():
@@ -192,6 +215,7 @@ def _fields(method: Method, places: dict[str, str], known: Collection[str], wher
     fields = [field for field in msgspec.structs.fields(method.struct) if field.name not in GIVEN.get(method.name, ())]
     names = [field.name for field in fields] + [LEASE] * (method.name == "campaign")
     required = [field.name for field in fields if field.required and method.struct is not Grant]
+    required = [name for name in required if name != DEFAULTED.get(method.name)]
     require_keys(places, names, required, f"{where} result")
     return {name: Place(text, known, f"{where} result") for name, text in places.items()}
 
@@ -201,4 +225,8 @@ def _placeholders(method: Method) -> list[str]:
     names = list(method.arguments)
     for name, kind in method.arguments.items():
         names += [f"{name}.{field}" for field in kind.__struct_fields__] if is_struct(kind) else []
+    if method.name == "submit":
+        names += ["task.timeout_ms", "task.rank", "task.attempts_max"]
+    if method.facet == "tasks" or method.name == "renew":
+        names.append("ttl_s")
     return names + ["ttl_ms"] * ("ttl_s" in names)

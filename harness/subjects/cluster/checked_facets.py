@@ -14,7 +14,8 @@ from functools import cache
 from typing import Any, TypeVar
 
 from kingslayer.api.errors import ContractError, ImpossibleValue, NotLeader, OpError, unreadable
-from kingslayer.api.facets import PROTOCOLS, Facet
+from kingslayer.api.facets import PROTOCOLS, Facet, functions_of
+from kingslayer.api.features import FULL, PARTS, Features
 from kingslayer.api.nodes import Node, node_named
 from kingslayer.api.plain_values import as_type, fits, plain
 from kingslayer.api.protocols import Client
@@ -31,17 +32,19 @@ class CheckedFacet:
         name: of the facet, such as "lock" or "lock=recipe".
         facet: the user's object.
         nodes: of the cluster.
-        has_cas: see SystemInfo.
+        has_cas, features: see SystemInfo.
 
     Raises:
         ContractError: the object lacks a method of the protocol.
     """
 
-    def __init__(self, name: str, facet: Any, nodes: Collection[Node] = (), *, has_cas: bool = True) -> None:
+    def __init__(
+        self, name: str, facet: Any, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
+    ) -> None:
         kind = name.partition("=")[0]
         self.close = _method(facet, "close", kind)
         self.open = _checked(_method(facet, "open", kind), Any, "open", "", nodes)
-        for method in methods(kind, has_cas=has_cas):
+        for method in methods(kind, has_cas=has_cas, features=features):
             returned, name = _returns(kind)[method], f"{type(facet).__name__}.{method}"
             setattr(self, method, _checked(_method(facet, method, kind), returned, name, rule(kind, method), nodes))
         if isinstance(facet, Freezable):
@@ -73,36 +76,48 @@ class DescribedClient:
             raise unreadable(f"{error.message}, which no client has written") from None
 
 
-def checked(name: str, facet: Facet, nodes: Collection[Node] = (), *, has_cas: bool = True) -> Facet:
+def checked(
+    name: str, facet: Facet, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
+) -> Facet:
     """Return a facet as a CheckedFacet; itself if kingslayer knows no protocol of this name."""
-    return CheckedFacet(name, facet, nodes, has_cas=has_cas) if name.partition("=")[0] in PROTOCOLS else facet
+    if name.partition("=")[0] not in PROTOCOLS:
+        return facet
+    return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features)
 
 
 @cache
 def rule(kind: str, method: str) -> str:
     """Return what the protocol of a facet says that a method does, without its arguments and errors."""
-    text = getattr(PROTOCOLS[kind], method).__doc__ or ""
+    text = (functions_of(kind).get(method) or getattr(Facet, method)).__doc__ or ""
     return " ".join(text.partition("\n\n")[0].split())
 
 
-def methods(kind: str, *, has_cas: bool = True) -> Sequence[str]:
+def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Sequence[str]:
     """Return the names of the methods of a facet, besides `open` and `close`."""
-    return tuple(method for method in _returns(kind) if has_cas or method != "cas")
+    return tuple(
+        method for method in _returns(kind) if features.has_method(kind, method) and (has_cas or method != "cas")
+    )
 
 
 @cache
 def _returns(kind: str) -> Mapping[str, Any]:
     """Return the methods of a facet with what they return; Any for those that return any JSON or nothing."""
     found = {}
-    for name, method in vars(PROTOCOLS[kind]).items():
-        if isinstance(method, types.FunctionType) and not name.startswith("_"):
-            returned = typing.get_type_hints(method)["return"]
-            found[name] = Any if returned is types.NoneType else returned
+    for name, method in functions_of(kind).items():
+        returned = typing.get_type_hints(method)["return"]
+        found[name] = Any if returned is types.NoneType else returned
     return found
 
 
 def _method(facet: object, name: str, kind: str) -> Callable[..., Any]:
     found = getattr(facet, name, None)
+    if not callable(found) and name in PARTS.get(kind, ()):
+        parts = [part for part in PARTS[kind] if hasattr(facet, part)]
+        raise ContractError(
+            f"{type(facet).__name__} has no method {name}",
+            f"if the server lacks it, list its parts: info = SystemInfo(features={{{kind!r}: Features(has={parts})}}). "
+            f"Otherwise add the method, with this contract: {rule(kind, name)}",
+        )
     if not callable(found):
         what = f"{type(facet).__name__} has no method {name}, which every client for {kind!r} operations must have"
         raise ContractError(what, f"add the method, with this contract: {rule(kind, name)}")

@@ -215,7 +215,11 @@ class Cluster:
         else:
             with hook(self.system, f"facets[{name!r}]"):
                 found = make(self._as_clients_see(node), options)
-        return checked(name, found, self.nodes.values(), has_cas=self.info.has_cas) if is_users(self.system) else found
+        if not is_users(self.system):
+            return found
+        return checked(
+            name, found, self.nodes.values(), has_cas=self.info.has_cas, features=self.info.features_of(name)
+        )
 
     async def restart(self, name: str) -> None:
         """Start the server of a node again, on its present data.

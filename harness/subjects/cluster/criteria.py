@@ -12,6 +12,7 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.every_run.progress import Progress
+from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.scenario import Reached
 from kingslayer.nemesis.scenarios import Facts, scenario_in
@@ -23,9 +24,11 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     """Return the checkers of a run's workload, and those of every run. By default the record names the workload."""
 
     def checkers() -> Sequence[Checker]:
-        chosen = workload or workloads.find(record.config.workload)(record.config.options)
+        config, features = record.config, record.expected.features if record.expected else None
+        chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
+        omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
-        return (*chosen.checkers(), *of_every_run(record), progress, *_of_scenario(record))
+        return (*chosen.checkers(), *omitted, *of_every_run(record), progress, *_of_scenario(record))
 
     return Criteria(checkers)
 

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer import nemesis
+from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
 from kingslayer.api.errors import ClusterError, ContractError
 from kingslayer.api.protocols import Client
@@ -29,6 +29,7 @@ from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.checked_facets import DescribedClient
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.harness.subjects.cluster.features import features_of
 from kingslayer.harness.subjects.cluster.pace import Pace
 from kingslayer.harness.subjects.cluster.scenario import timed
 from kingslayer.history.effects import Effect
@@ -77,6 +78,11 @@ class ClusterSubject(Subject):
         Alarms(system)  # a wrong pattern is told before the run
         starts = {name: node.starts for name, node in cluster.nodes.items()}
         await self._boot(run)
+        self._features = (
+            await unless(run.stop, features_of(cluster, self.config, self._workload)) if cluster.info.features else None
+        )
+        if self._features:
+            self._workload = workloads.make(self.config.workload, self.config.options, self._features)
         if played := scenario_in(self.config.nemesis):  # also with a stored schedule, so that a replay is exact
             self.config, self.schedule, failover_s = await unless(run.stop, timed(self.config, played.facts, cluster))
             run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
@@ -120,6 +126,7 @@ class ClusterSubject(Subject):
             canary=self._canary() is not None,
             why_no_canary=traits_of(self._workload).why_no_canary,
             scenario=msgspec.to_builtins(played.facts) if played else None,
+            features=self._features,
         )
 
     def _may_have(self, effect: Effect) -> bool:

@@ -7,6 +7,13 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
+UNNUMBERED: Final = -1
+"""The term or the epoch of a service that has none."""
+PRIORITIES: Final = 4
+"""The tasks of a run have this many priorities, from 0 on."""
+TRIAL_PREFIX: Final = "0-kingslayer-"
+"""Begins the keys and tasks with which a description is tried before a run. It sorts before the keys of workloads."""
+
 
 class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
     """A lock that was granted to a client.
@@ -36,7 +43,7 @@ class Leadership(msgspec.Struct, frozen=True):
     """
 
     id: str
-    term: int
+    term: int = UNNUMBERED
 
 
 class ElectionEvent(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -112,17 +119,21 @@ class Task(msgspec.Struct, frozen=True, omit_defaults=True):
     timeout_s: float = 1.0
 
 
-class Claim(msgspec.Struct, frozen=True):
+class Claim(msgspec.Struct, frozen=True, omit_defaults=True):
     """The right of a worker to do a task.
 
     Attributes:
-        task, worker: their ids.
+        task: the id or the payload that the task was submitted with; or else the id that `submit` returned.
+        worker: its id.
         epoch: a number that grows with each claim of the task. It is the fencing token.
+        id, token: any JSON that the facet needs to report on this claim, such as the server's own id and a receipt.
     """
 
     task: str
     worker: str
-    epoch: int
+    epoch: int = UNNUMBERED
+    id: Any = None
+    token: Any = None
 
 
 class TaskStatus(msgspec.Struct, frozen=True, omit_defaults=True):

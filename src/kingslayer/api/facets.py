@@ -4,6 +4,9 @@ To test a system of your own, write one class for each facet that the system has
 class needs the methods of the protocol below; it does not have to inherit from it. `kingslayer workloads` shows which
 facets each workload needs.
 
+Locks, elections, leases, tasks and queues need only a few of their methods. `SystemInfo.features` says which ones
+your system has.
+
 These rules hold for every facet:
 
 - **One node.** An object talks to one node only, over a connection of its own.
@@ -24,6 +27,7 @@ run with an error that names the method and its rule.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
+from types import FunctionType
 from typing import Any, Final, Protocol
 
 from kingslayer.api.facet_values import (
@@ -186,8 +190,8 @@ class Watch(Facet, Protocol):
 class Tasks(Facet, Protocol):
     """Facet "tasks": each task is submitted once, claimed by one worker at a time, and completed once."""
 
-    async def submit(self, task: Task) -> None:
-        """Add a task.
+    async def submit(self, task: Task) -> Any:
+        """Add a task. With the part `server_ids`, return the id that the server chose; `status` then gets that id.
 
         Raises:
             Definite: there is a task with this id already.
@@ -229,6 +233,17 @@ class Tasks(Facet, Protocol):
 
         Raises:
             Definite: the claim is not valid any more, or the new worker must not have the task.
+        """
+
+
+class Heartbeats(Protocol):
+    """The optional part `heartbeat` of the facet "tasks"."""
+
+    async def heartbeat(self, claim: Claim) -> None:
+        """Keep the claim for another timeout from now.
+
+        Raises:
+            Definite: the claim is not valid any more.
         """
 
 
@@ -330,6 +345,15 @@ PROTOCOLS: Final[Mapping[str, type]] = {
     "log": Log,
 }
 """The protocols of the facets, by name."""
+
+_ADDITIONS: Final[Mapping[str, type]] = {"tasks": Heartbeats}
+
+
+def functions_of(facet: str) -> dict[str, FunctionType]:
+    """Return the methods of a facet by name, with the optional ones, and without `open` and `close`."""
+    members = vars(PROTOCOLS[facet]) | vars(_ADDITIONS.get(facet, object))
+    return {name: member for name, member in members.items() if isinstance(member, FunctionType) and name[0] != "_"}
+
 
 __all__ = [
     "FROM_NOW", "Change", "Claim", "Committed", "Compare", "Delete", "Election", "ElectionEvent", "Entry", "Facet",

@@ -9,6 +9,7 @@ from inspect import getattr_static
 from typing import Final
 
 from kingslayer.api.errors import ContractError
+from kingslayer.api.features import FULL, Features
 
 FAILOVER_MAX_S: Final = 3600
 _STEM_CHARS: Final = len("failover_")
@@ -28,6 +29,7 @@ class SystemInfo:
         needs_peers: whether its servers may not start alone. Hunts then choose at least three nodes.
         has_cas: False if its registers have no compare-and-set. The workloads that need one are left out.
         cas_creates: False if its compare-and-set cannot create a key. The same workloads are left out.
+        features: by facet, the optional parts that it has. A facet without an entry has its whole protocol.
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
         detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
             the suite damage it.
@@ -64,6 +66,21 @@ class SystemInfo:
     has_programs: bool = True
     is_described: bool = False
     sparse_digests: bool = False
+    features: Mapping[str, Features] = field(default_factory=dict)
+
+    def features_of(self, facet: str) -> Features:
+        """Return the features of a facet, such as "lock" or "lock=recipe".
+
+        Raises:
+            ContractError: those of any facet are wrong.
+        """
+        for name, features in self.features.items():
+            kind = name.partition("=")[0]
+            if what := features.mistake(kind) if isinstance(features, Features) else "is not a kingslayer.Features":
+                raise ContractError(
+                    f"the System's features[{name!r}] {what}", "see `kingslayer docs reference-features`"
+                )
+        return self.features.get(facet, FULL)
 
     def check(self) -> None:
         """Raise ContractError if a value that hunts use is wrong."""
@@ -80,7 +97,9 @@ class SystemInfo:
 
 
 _FIELDS: Final = tuple(
-    each.name for each in fields(SystemInfo) if each.name not in ("small", "detects_damage", "sparse_digests")
+    each.name
+    for each in fields(SystemInfo)
+    if each.name not in ("small", "detects_damage", "sparse_digests", "features")
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 

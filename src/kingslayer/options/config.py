@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 
 from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
 from kingslayer.options.limits import CLIENTS_MAX, NODES_MAX, RUN_S_MAX
 from kingslayer.options.option import Option, options_of, split_names
@@ -339,6 +340,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         canary: whether state is stored before restarts, and read back.
         why_no_canary: the reason, if the workload needs that and cannot have it.
         scenario: the table [scenario] of the run's scenario, if it has one.
+        features: of the workload's facet, if the system states any.
     """
 
     logs: tuple[str, ...] = ()
@@ -348,6 +350,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     canary: bool = False
     why_no_canary: str = ""
     scenario: dict[str, Any] | None = None
+    features: Features | None = None
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,0 +1,109 @@
+"""Reads the optional parts of each facet from a description: those that it states, and those that its requests show."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.facets import functions_of
+from kingslayer.api.features import ON_REQUEST, PARTS, Features
+from kingslayer.clusters.systems.described.tables import require_keys, table
+from kingslayer.clusters.systems.described.templates import names_in
+
+PAGE: Final = "`kingslayer docs reference-features`"
+SESSION: Final = "session"
+"""An optional request that comes before a grant, and the placeholder of its result."""
+WITH_SESSIONS: Final = ("lock", "election", "tasks")
+
+_TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
+_OWNERS: Final = ("claim.token", "claim.epoch", "claim.worker", "claim", "client", SESSION)
+_SUBMITTED: Final = {
+    "priorities": ("task.priority", "task.rank"),
+    "capabilities": ("task.capabilities",),
+    "excluded": ("task.excluded",),
+    "deadlines": ("task.deadline_s",),
+    "retries": ("task.retries_max", "task.attempts_max"),
+}
+"""The parts that a task queue has if `submit` sends one of these placeholders."""
+
+
+def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str) -> dict[str, Features]:
+    """Return the features by facet, and remove their keys from the tables of requests.
+
+    Args:
+        of_program: the facets of the client program. Their tables have only those keys.
+
+    Raises:
+        UsageError: the description is wrong.
+    """
+    found = {}
+    for facet in (name for name in PARTS if name in requests or name in of_program):
+        raw, where = requests.get(facet, {}), f"{file}: [client.{facet}]"
+        if isinstance(raw, dict) and "watch" in raw:
+            raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
+        known = [*functions_of(facet), *[SESSION] * (facet in WITH_SESSIONS), *Features.__struct_fields__]
+        require_keys(raw, known, (), where)
+        stated = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
+        if raw or facet not in of_program:
+            stated = _of_requests(facet, raw, stated, where)
+        else:
+            requests.pop(facet, None)
+        if mistake := stated.mistake(facet):
+            raise UsageError(f"{where} {mistake}", f"see {PAGE}")
+        found[facet] = stated
+    return found
+
+
+def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: str) -> Features:
+    optional = [part for part in PARTS[facet] if part in functions_of(facet) and part != "watch"]
+    is_whole = all(name in raw or name in ON_REQUEST for name in optional)
+    parts = {name: name in raw for name in optional}
+    if facet == "tasks":
+        parts |= _of_tasks(raw)
+        if is_whole and stated.has is None and parts["epochs"]:  # the whole protocol, whatever its requests send
+            parts |= {part: True for part in PARTS[facet] if part not in ON_REQUEST}
+            parts["server_ids"] = isinstance(_result(raw, "submit"), dict)
+    elif facet in ("lock", "election"):
+        parts["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
+        parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
+        grants = [name for name in ("acquire", "try_acquire", "campaign") if name in raw]
+        has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
+        if grants and not (is_whole or has_ttl or stated.ttl_s or not stated.expires):
+            raise UsageError(
+                f"{where} does not say how long a hold lasts",
+                'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
+            )
+    has = [part for part in PARTS[facet] if parts.get(part)]
+    return replace(stated, has=[*has, *(stated.has or ())], ends=stated.ends or "ttl")
+
+
+def _of_tasks(raw: Mapping[str, Any]) -> dict[str, bool]:
+    reports = [raw[name] for name in ("complete", "fail", "heartbeat") if name in raw]
+    return {part: _sends(raw.get("submit"), names) for part, names in _SUBMITTED.items()} | {
+        "results": _sends(raw.get("complete"), ["result"]) and _returns(raw, "status", "result"),
+        "timeouts": _sends([raw.get("submit"), raw.get("claim")], _TTLS),
+        "owner_check": all(_sends(report, _OWNERS) and _can_refuse(report) for report in reports),
+        "epochs": _returns(raw, "claim", "epoch"),
+        "server_ids": _result(raw, "submit") is not None,
+    }
+
+
+def _sends(request: Any, placeholders: Sequence[str]) -> bool:
+    return not names_in(request).isdisjoint(placeholders)
+
+
+def _can_refuse(request: Any) -> bool:
+    return isinstance(request, dict) and ("no" in request or "result" in request)
+
+
+def _result(raw: Mapping[str, Any], name: str) -> Any:
+    return raw[name].get("result") if isinstance(raw.get(name), dict) else None
+
+
+def _returns(raw: Mapping[str, Any], name: str, field: str) -> bool:
+    """Return whether a request reads a field. One location for the whole result promises its term or its epoch."""
+    result = _result(raw, name)
+    return field in result if isinstance(result, dict) else result is not None and field in ("term", "epoch")

@@ -1,0 +1,83 @@
+"""Finds the features of a run's facet: those that the system states, and whether a hold ends with its connection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import Definite, OpError
+from kingslayer.api.facet_values import TRIAL_PREFIX, Task
+from kingslayer.api.features import Features
+from kingslayer.harness.run.worker import CONNECT_S
+from kingslayer.harness.subjects.cluster import recovery
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.options.config import RunConfig
+from kingslayer.workloads.workload import Workload
+
+TTLS_S: Final = {"lock": 3.0, "election": 2.0, "tasks": 1.0}
+POLL_S: Final = 0.05
+FREED_WITHIN_S: Final = 0.4
+
+
+async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -> Features | None:
+    """Return the features of the workload's facet on a booted cluster; None if the system states none.
+
+    After a timeout, the harness kills a client program. If that frees its locks, a correct server would seem to grant
+    them twice. So unless the description says how a hold ends, this tries it out.
+    """
+    name = config.facet(workload.facets[0]) if workload.facets else ""
+    features = cluster.info.features_of(name)
+    if name not in cluster.info.features:
+        return None
+    if features.ends or name not in TTLS_S or not cluster.info.is_described:
+        return features
+    if name == "tasks" and features.is_full(name):
+        return features
+    for node in cluster.names:
+        with suppress(OpError, OSError):  # perhaps only another node serves
+            async with AsyncExitStack() as stack, asyncio.timeout(CONNECT_S):
+                clients = [cluster.facet(name, node, config.options) for _ in range(2)]
+                for client in clients:
+                    stack.push_async_callback(client.close)
+                    await client.open()
+                is_freed = await _is_freed(name, features, f"{TRIAL_PREFIX}closed-{node}", *clients)
+                return replace(features, ends=("ttl", "connection")) if is_freed else features
+    return features
+
+
+async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival: Any) -> bool:
+    """Return whether the rival gets the key after its holder has disconnected, and before its time to live is over."""
+    ttl_s, loop = features.ttl_s or TTLS_S[facet], asyncio.get_running_loop()
+
+    async def take(client: Any, who: str) -> None:
+        if facet == "lock":
+            await client.acquire(key, ttl_s)
+        elif facet == "election":
+            await client.campaign(key, who, ttl_s)
+        else:
+            await client.claim(who, [], None)
+
+    if facet == "tasks":
+        await holder.submit(Task(key, payload=key, retries_max=3, timeout_s=ttl_s))
+    expiry_s = loop.time() + ttl_s
+    await take(holder, "holder")
+    waiting = asyncio.create_task(_until_granted(lambda: take(rival, "rival")))
+    try:
+        await asyncio.wait([waiting], timeout=2 * POLL_S)
+        was_excluded = not waiting.done()
+        await holder.close()
+        await asyncio.wait([waiting], timeout=min(ttl_s, FREED_WITHIN_S * recovery.slowdown()))
+        return waiting.done() and not waiting.exception() and was_excluded and loop.time() < expiry_s
+    finally:
+        waiting.cancel()
+
+
+async def _until_granted(take: Callable[[], Awaitable[None]]) -> None:
+    while True:
+        with suppress(Definite):
+            return await take()
+        await asyncio.sleep(POLL_S)

@@ -1,0 +1,166 @@
+"""The optional parts of facets. Each facet has a small core, and each part that a service has adds checks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, Literal
+
+import msgspec
+
+PARTS: Final[Mapping[str, Mapping[str, str]]] = {
+    "lock": {
+        "try_acquire": "a request that never waits",
+        "extend": "an extension keeps the lock for another time to live",
+        "is_held": "the service knows whether a grant is valid",
+        "owner_check": "a successful release proves that the client still held the lock",
+    },
+    "election": {
+        "renew": "a renewal keeps the leadership for another time to live",
+        "resign": "nobody leads after resigning",
+        "leader": "observers are told the present leader",
+        "watch": "a watch shows the leaders in order",
+        "terms": "terms grow, and each has one leader",
+        "owner_check": "a successful resignation proves that the client still led",
+    },
+    "leases": {
+        "revoke": "a revoked lease is gone",
+        "attach": "a key exists as long as its lease",
+    },
+    "queue": {"acknowledge": "a value that was not acknowledged is delivered again"},
+    "tasks": {
+        "status": "a status agrees with the claims and the completion",
+        "results": "a status has the result of the completion",
+        "fail": "a failure does not reopen a completed task",
+        "heartbeat": "a heartbeat keeps the claim for another timeout",
+        "timeouts": "a claim lasts for its timeout, and then the task is handed out again",
+        "owner_check": "a worker is refused once another one has claimed its task",
+        "epochs": "each claim of a task has a greater epoch",
+        "server_ids": "the server chooses the ids of tasks",
+        "claim_by_name": "a worker can ask for one task",
+        "priorities": "the most urgent task is claimed first",
+        "capabilities": "a worker gets only tasks that it can do",
+        "excluded": "an excluded worker does not get the task",
+        "deadlines": "no task is claimed after its deadline",
+        "retries": "no task is retried more often than it allows",
+        "offer": "a worker can hand its task over",
+        "steal": "a worker can take a task over",
+    },
+}
+"""By facet, its optional parts, each with what it means."""
+
+PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
+    "lock": {"final_expiry": "an expired lock cannot be extended"},
+    "leases": {"final_expiry": "an expired lease cannot be renewed"},
+    "tasks": {
+        "exclusion": "no task is handed out while a claim on it is valid",
+        "final_completion": "a completed task is never handed out again",
+    },
+}
+"""By facet, what every service is held to unless `without` names it."""
+
+ON_REQUEST: Final = frozenset(("heartbeat", "server_ids"))
+"""The parts that a service has only if `has` names them."""
+ENDS: Final = ("ttl", "connection", "session", "never")
+_NEEDS: Final = {"results": "status", "offer": "epochs", "steal": "epochs"}
+_PROMISED: Final = frozenset(name for promises in PROMISES.values() for name in promises)
+
+
+class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a service offers beyond the core of one facet. `"extend" in features` asks for a part.
+
+    Attributes:
+        has: its optional parts. By default it has all but `heartbeat` and `server_ids`.
+        without: the parts that it lacks, and the promises that it does not make.
+        ends: what ends a hold that nobody gives back: "ttl" (the default), "connection", "session", or several of
+            these; or "never".
+        ttl_s: the time to live of a hold, if the server chooses it.
+        delivery: whether a task or a value is handed out again after its worker has gone silent.
+        redelivery_s: the longest time from the end of a claim until its task can be claimed again.
+    """
+
+    has: Sequence[str] | None = None
+    without: Sequence[str] = ()
+    ends: str | Sequence[str] | None = None
+    ttl_s: float | None = None
+    delivery: Literal["at-least-once", "at-most-once"] | None = None
+    redelivery_s: float | None = None
+
+    def __contains__(self, part: str) -> bool:
+        if part in self.without:
+            return False
+        return part not in ON_REQUEST if self.has is None else part in self.has or part in _PROMISED
+
+    @property
+    def endings(self) -> Sequence[str]:
+        """`ends` as a list."""
+        return (self.ends,) if isinstance(self.ends, str) else self.ends or ("ttl",)
+
+    @property
+    def expires(self) -> bool:
+        """Whether a hold has a time to live."""
+        return "ttl" in self.endings
+
+    @property
+    def needs_connection(self) -> bool:
+        """Whether a hold may end when its client disconnects, or when a fault breaks its session."""
+        return "connection" in self.endings or "session" in self.endings
+
+    @property
+    def is_at_most_once(self) -> bool:
+        """Whether nothing is handed out twice."""
+        return self.delivery == "at-most-once"
+
+    def lacking(self, facet: str) -> dict[str, str]:
+        """Return the parts and promises of a facet that the service lacks, each with what it means."""
+        return {name: what for name, what in _known(facet).items() if name not in self}
+
+    def is_full(self, facet: str) -> bool:
+        """Return whether the service keeps everything that the facet's protocol states."""
+        is_usual = [*self.endings] == ["ttl"] and not self.is_at_most_once and "server_ids" not in self
+        return is_usual and self.lacking(facet).keys() <= ON_REQUEST
+
+    def has_method(self, facet: str, method: str) -> bool:
+        """Return whether clients of the facet have this method."""
+        part = "attach" if (facet, method) == ("leases", "read") else method
+        return part in self or part not in PARTS.get(facet, ())
+
+    def mistake(self, facet: str) -> str:
+        """Return what is wrong with these features of a facet, beginning with the key; empty if nothing is."""
+        if facet not in PARTS:
+            return f"has no optional parts; only {', '.join(PARTS)} have some"
+        lists = ("has", self.has or (), _known(facet)), ("without", self.without, _known(facet))
+        for key, names, known in (*lists, ("ends", self.endings, ENDS)):
+            if isinstance(names, str):
+                return f"{key}: expected a list, got a string"
+            if unknown := [name for name in names if name not in known]:
+                return f"{key}: {unknown[0]!r} is not one of {', '.join(known)}"
+        for key, seconds in (("ttl_s", self.ttl_s), ("redelivery_s", self.redelivery_s)):
+            if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
+                return f"{key}: expected a number of seconds between 0.01 and 3600, got {seconds!r}"
+        return self._contradiction(facet)
+
+    def _contradiction(self, facet: str) -> str:
+        for part, needed in _NEEDS.items():
+            if part in PARTS[facet] and part in self and needed not in self:
+                return f"has {part}, which needs {needed}"
+        delivers = facet in ("tasks", "queue")
+        wrong = {
+            'ends: "never" cannot be combined with another end': "never" in self.endings and len(self.endings) > 1,
+            'ttl_s: it has no effect, because `ends` lacks "ttl"': self.ttl_s and not self.expires,
+            "ends: a lease ends only by its time to live": facet == "leases" and [*self.endings] != ["ttl"],
+            'ends: without resign, a leadership must end by "ttl"': facet == "election"
+            and not (self.expires or "resign" in self),
+            'delivery: expected "at-least-once" or "at-most-once"': self.delivery
+            not in (None, "at-least-once", "at-most-once"),
+            "delivery: only tasks and queues have this key": self.delivery and not delivers,
+            "redelivery_s: only tasks and queues have this key": self.redelivery_s and not delivers,
+        }
+        return next((message for message, is_wrong in wrong.items() if is_wrong), "")
+
+
+FULL: Final = Features()
+"""The features of a service that states none."""
+
+
+def _known(facet: str) -> dict[str, str]:
+    return {**PARTS.get(facet, {}), **PROMISES.get(facet, {})}
