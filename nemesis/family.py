@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from kingslayer.api.capabilities import HasServices, services_of
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import BasicNode, Role, missing_parts
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, Fault, HasUpgrades, NodeGroup, System
@@ -57,6 +58,7 @@ class Family:
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
         tables: those that give a description this capability.
+        service_survives: what one of the shared services must promise to survive.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
         may_use: parts that it acts on where the backend has them.
@@ -79,6 +81,7 @@ class Family:
     nodes_min: int = 1
     needs: type | None = None
     tables: str = field(default="", kw_only=True)
+    service_survives: str = ""
     why_not_in_all: str = ""
     uses: tuple[str, ...] = ()
     may_use: tuple[str, ...] = ()
@@ -124,10 +127,18 @@ class Family:
         shared = params.get("shares")
         return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
 
+    def concerns(self, system: System) -> bool:
+        """Return False for a fault of shared services on a system without any. Nobody misses it there."""
+        return self.needs is not HasServices or bool(services_of(system))
+
     def why_impossible(self, backend: Backend, system: System) -> str:
         """Return why this backend and system cannot have its faults; empty if they can."""
         if self.role:
             return "it applies only to tests of a library or a job queue"
+        if not self.concerns(system):
+            return "it needs a shared service, such as a database: see `kingslayer docs how-to-services`"
+        if (fault := self.service_survives) and not any(fault in each for each in services_of(system).values()):
+            return f'no service promises to survive that; if one does, add survives = ["{fault}"] to its table'
         if lacking := next((part for part in self.uses if part in backend.lacks), None):
             return backend.lacks[lacking]
         if self.needs and not isinstance(system, self.needs):

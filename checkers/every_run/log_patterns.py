@@ -23,6 +23,7 @@ _CAUSES: Final = {
     Effect.FAILS_DISK: "failed disk",
     Effect.LIMITS_MEMORY: "memory limit",
     Effect.SIGNALS: "signal",
+    Effect.LOSES_SERVICE: "lost service",
     Effect.DAMAGES_DATA: "damaged files",
 }
 

@@ -27,7 +27,7 @@ FROM_OUTSIDE: Final = frozenset((SIGHUP, signal.SIGINT, SIGQUIT, SIGKILL, signal
 """Signals that a server does not send itself. The kernel sends SIGKILL when the machine has no memory left."""
 LOOP_ENDS: Final = 3
 """A server that crashes this many times in a healed cluster is in a crash loop."""
-STOPPING: Final = (Effect.FAILS_CALLS, Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS)
+STOPPING: Final = (Effect.FAILS_CALLS, Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS, Effect.LOSES_SERVICE)
 """After these effects a correct server may stop in any way, also by a panic or an abort."""
 BY_SIGNAL: Final = 128
 """A shell, or Java, adds this to the number of a signal to get an exit code."""
@@ -74,11 +74,11 @@ class ServerEnds:
     error before the first fault, one over the operations.
 
     Why it is sound: a server has to survive what happens to its peers, its links and its clock, and a pause. It may
-    stop if its disk, its memory or its data has failed since it started, or if it got a signal. It may exit while it
-    leaves or joins the cluster, or while its disk is slow. Its system can say that it stops by design. An end whose
-    last lines blame the machine leaves the verdict unknown. An exit that a signal from outside may have caused is a
-    remark, and death by such a signal makes the run an error. A loop does not count after damage to files, or while a
-    machine stalls.
+    stop if its disk, its memory, its data or a shared service has failed since it started, or if it got a signal. It
+    may exit while it leaves or joins the cluster, or while its disk is slow. Its system can say that it stops by
+    design. An end whose last lines blame the machine leaves the verdict unknown. An exit that a signal from outside may
+    have caused is a remark, and death by such a signal makes the run an error. A loop does not count after damage to
+    files, or while a machine stalls.
     """
 
     name = "server ends"
@@ -152,6 +152,8 @@ def _explains(fault: FaultWindow, end: End, born_ns: int) -> bool:
         return False
     is_active = not fault.gone or end.time_ns <= (fault.end_ns or 0)
     has_met = is_active or born_ns <= (fault.heal_ns or 0)  # a server that the heal has started has not
+    if fault.has(Effect.LOSES_SERVICE) and end.code == -signal.SIGSEGV:
+        return False
     if has_met and any(map(fault.has, (*STOPPING, Effect.DAMAGES_DATA))):
         return True
     return end.code >= 0 and is_active and (fault.has(Effect.REPLACES_NODE) or fault.has(Effect.SLOWS_DISK))

@@ -16,7 +16,9 @@ SHAPE = "KINGSLAYER-SHAPE"
 """Loses packets from other nodes, or passes them to queues."""
 FROM_CLIENTS = "KINGSLAYER-FROM"
 TO_CLIENTS = "KINGSLAYER-TO"
-HOOKS = {CUT: "INPUT", SHAPE: "INPUT", FROM_CLIENTS: "INPUT", TO_CLIENTS: "OUTPUT"}
+QUERIES, ANSWERS = "KINGSLAYER-QUERIES", "KINGSLAYER-ANSWERS"
+"""Pass the packets to and from shared services to a queue."""
+HOOKS = {CUT: "INPUT", SHAPE: "INPUT", FROM_CLIENTS: "INPUT", TO_CLIENTS: "OUTPUT", QUERIES: "OUTPUT", ANSWERS: "INPUT"}
 """The kernel's chain that leads to each of ours."""
 
 
@@ -66,7 +68,8 @@ def restore_script(rules: Mapping[str, Sequence[str]], present: Collection[str])
         if wanted or chain in present:
             lines.append(f":{chain} - [0:0]")  # this creates the chain, or empties it
         if wanted and chain not in present:
-            lines.append(f"-I {HOOKS[chain]} -j {chain}")
+            where = "-A" if chain == QUERIES else "-I"  # it takes all TCP packets, which then skip any later rule
+            lines.append(f"{where} {HOOKS[chain]} -j {chain}")
         lines += [f"-A {chain} {rule}" for rule in wanted]
         if chain in present and not wanted:
             lines += [f"-D {HOOKS[chain]} -j {chain}", f"-X {chain}"]

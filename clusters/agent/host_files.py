@@ -7,13 +7,15 @@ these mounts.
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
-from kingslayer.clusters.agent.rights import as_server
+from kingslayer.clusters.agent.rights import USER, as_server, server_user
 from kingslayer.clusters.agent.volume import call
 
 BIND_ALL = 4096 | 16384  # MS_BIND, MS_REC
+SHARED_MEMORY = "/dev/shm"  # noqa: S108 (it is covered before it is used)
 
 
 def show(sources: Mapping[str, str]) -> None:
@@ -31,6 +33,27 @@ def show(sources: Mapping[str, str]) -> None:
         if sources[path] != path or any(path.startswith(f"{cover}/") for cover in covers):
             bind(f"/proc/self/fd/{descriptor}", path)
         os.close(descriptor)
+
+
+def name_user() -> None:
+    """Give the server's user a name on this node. PostgreSQL and its clients refuse to run without one."""
+    if (number := server_user()) == os.getuid():
+        return
+    with contextlib.suppress(OSError):  # most servers need no name
+        call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)  # for a file that the host never sees
+        try:
+            with open("/etc/passwd", "rb") as known, open(f"{SHARED_MEMORY}/passwd", "wb") as copy:
+                copy.write(known.read().rstrip(b"\n") + f"\n{USER}:x:{number}:{number}::/:/bin/sh\n".encode())
+            bind(copy.name, "/etc/passwd")
+        finally:
+            call("umount2", SHARED_MEMORY.encode(), 0)
+
+
+def own_shared_memory(needed: Iterable[str]) -> None:
+    """Keep a killed database from leaving its shared memory on the host, unless that would hide a needed path."""
+    if not any(os.path.realpath(path).startswith(SHARED_MEMORY) for path in needed):
+        with contextlib.suppress(OSError):
+            call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)
 
 
 def bind(source: str, path: str) -> None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from kingslayer.clusters.agent.host_files import BIND_ALL, make_point
 from kingslayer.clusters.agent.owned_mounts import show_as_owned
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.rights import as_server, server_user
+from kingslayer.clusters.agent.rights import USER, as_server, server_user
 from kingslayer.clusters.agent.volume import call
 
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 CHANGES = ".kingslayer-image"
 """In the node's folder: what the server has changed in its image."""
-USER = "kingslayer"
 NEW_MOUNTS, NEW_HOSTNAME = 0x00020000, 0x04000000  # CLONE_NEWNS, CLONE_NEWUTS
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
 READ_ONLY = frozenset(

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 from kingslayer.clusters.agent import condition
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
-from kingslayer.clusters.agent.host_files import show
+from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
 from kingslayer.clusters.agent.image_root import spawn_in
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
@@ -57,6 +57,8 @@ class Agent:
         self.machine = Machine(self.reply)
         self.parts: dict[str, Part] = {}
         self.inherited: dict[str, str] = {}
+        self.server_env: dict[str, str] = {}
+        self.server_workdir = "/"
         self.half_line, self.ending = b"", False
 
     def serve(self) -> None:
@@ -145,6 +147,8 @@ class Agent:
 
     def do_show(self, sources: dict[str, str]) -> None:
         """Let the server use files of the host, by the path at which it needs them; see host_files.py."""
+        name_user()
+        own_shared_memory([*sources, *sources.values()])
         show(sources)
 
     def do_setup(self, ip: str, folder: str, peers: list[str], parts: list[str]) -> None:
@@ -168,6 +172,10 @@ class Agent:
         for name in parts:
             module = import_module(f"kingslayer.clusters.agent.{name}")
             self.parts[name] = getattr(module, name.title().replace("_", ""))(machine)
+
+    def do_forget_peers(self, addresses: list[str]) -> None:
+        """See `RemoteNode.forget_peers`."""
+        self.machine.peers = [peer for peer in self.machine.peers if peer not in addresses]
 
     def do_wipe(self) -> None:
         """Kill every process, heal every fault, and empty the folder."""
@@ -223,6 +231,7 @@ class Agent:
                 machine.server = machine.spawn(argv, machine.folder, **options)
             else:
                 machine.server = spawn_in(machine, root, argv, **options)
+                self.server_env, self.server_workdir = env, root["workdir"] or machine.folder
         wait_until_loaded(machine.server.pid)
         for part in self.parts.values():
             part.server_started()
@@ -254,6 +263,20 @@ class Agent:
     def do_run(self, argv: list[str], limit_s: float) -> object:
         """Run a command; the reply is its exit code and output."""
         job = spawn(argv, self.machine.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        return self.machine.jobs.start(job, limit_s)
+
+    def do_run_in_image(self, argv: list[str], limit_s: float) -> object:
+        """Run a command in the image of the server; the reply is its exit code and output."""
+        image = self.machine.image
+        if image is None or not self.machine.family():
+            raise Refused("no server runs in an image")
+
+        def enter() -> None:
+            os.fchdir(image)
+            os.chroot(".")
+            os.chdir(self.server_workdir)
+
+        job = spawn(argv, "/", enter, env=self.server_env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         return self.machine.jobs.start(job, limit_s)
 
     @as_server()

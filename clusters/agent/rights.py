@@ -16,6 +16,7 @@ from typing import Any
 
 from kingslayer.clusters.agent.processes import LIBC, PR_SET_PDEATHSIG, die_with
 
+USER = "kingslayer"
 SERVER = 65533
 """The server's user and group. No distribution gives this number to anybody."""
 PR_GET_PDEATHSIG, PR_SET_NO_NEW_PRIVS = 2, 38

@@ -29,7 +29,7 @@ from kingslayer.compat import forwarding
 
 FOLDER = "/var/lib/kingslayer"  # a volume, since databases may not work on the image's own file system
 CAPABILITIES = {
-    **dict.fromkeys(("links", "packets"), "NET_ADMIN"),
+    **dict.fromkeys(("links", "packets", "queries"), "NET_ADMIN"),
     **dict.fromkeys(("clock", "file_points", "function_points"), "SYS_PTRACE"),
     "disk": "SYS_ADMIN",
 }

@@ -113,6 +113,15 @@ class RemoteNode:
         code, output = await self.agent.call("run", argv=list(argv), limit_s=timeout_s, timeout_s=timeout_s + 5)
         return code, output
 
+    async def run_in_image(self, argv: Sequence[str], *, timeout_s: float) -> tuple[int, str]:
+        """Do what `run` does, with the files and the environment of the server, as `docker exec` would."""
+        code, output = await self.agent.call("run_in_image", argv=[*argv], limit_s=timeout_s, timeout_s=timeout_s + 5)
+        return code, output
+
+    async def forget_peers(self, addresses: Sequence[str]) -> None:
+        """Let `links.reset_connections` spare the connections to these addresses."""
+        await self.agent.call("forget_peers", addresses=addresses)
+
     async def read(
         self, path: str, *, offset: int = 0, tail_bytes: int | None = None, size: int | None = None
     ) -> bytes:

@@ -39,6 +39,7 @@ class Image(NamedTuple):
         id: the engine's, which is a hash of the content.
         folder: its files on this host.
         entrypoint, command, environment, workdir, volumes: ENTRYPOINT, CMD, ENV, WORKDIR and VOLUME of its Dockerfile.
+        health_check: its HEALTHCHECK, as the `test` of a compose file.
     """
 
     id: str
@@ -48,6 +49,7 @@ class Image(NamedTuple):
     environment: Mapping[str, str]
     workdir: str
     volumes: tuple[str, ...] = ()
+    health_check: tuple[str, ...] = ()
 
     def which(self, name: str) -> str | None:
         """Return the path in the image of a program on its PATH, in its working folder or at its top."""
@@ -88,6 +90,7 @@ def unpack_image(name: str) -> Image:
         environment={"PATH": PATH} | dict(each.partition("=")[::2] for each in config.get("Env") or ()),
         workdir=config.get("WorkingDir") or "/",
         volumes=tuple(config.get("Volumes") or ()),
+        health_check=tuple((config.get("Healthcheck") or {}).get("Test") or ()),
     )
 
 

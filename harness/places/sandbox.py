@@ -29,6 +29,7 @@ class Job(msgspec.Struct, frozen=True):
         user_files: those that the harness needs besides, such as a description and its client programs.
         parts: the parts that the nodes must have for the faults, see parts.Parts.
         answers: see clusters/packages/answers.py.
+        services: the names of the machines besides the nodes.
     """
 
     config: RunConfig
@@ -38,6 +39,7 @@ class Job(msgspec.Struct, frozen=True):
     user_files: tuple[str, ...]
     parts: tuple[str, ...]
     answers: bytes
+    services: tuple[str, ...] = ()
 
 
 class Sandbox(ABC):

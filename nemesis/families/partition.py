@@ -79,7 +79,7 @@ class Partition:
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every directed link. An open link must deliver them, and a cut one must count them."""
-        return await _measure(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
+        return await measure_links(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
 
     async def heal(self) -> dict[str, Any]:
         """Open every link of every node, and measure them all."""
@@ -90,10 +90,10 @@ class Partition:
                 (node.links.reset_connections() for node in nodes.values()),
                 "could not reset the connections between the servers",
             )
-        return await _measure(nodes, {}, "the partition is not healed")
+        return await measure_links(nodes, {}, "the partition is not healed")
 
 
-async def _measure(nodes: Mapping[str, LinkedNode], cut: Grudge, what: str) -> dict[str, Any]:
+async def measure_links(nodes: Mapping[str, LinkedNode], cut: Grudge, what: str) -> dict[str, Any]:
     """Send test packets on every directed link until all links are as they should be; return how many are open."""
     names = {node.ip: name for name, node in nodes.items()}
 

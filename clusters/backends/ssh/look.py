@@ -33,6 +33,7 @@ ROOM_KB_MIN: Final = 500_000
 NEEDS: Final[Mapping[str, Sequence[str]]] = {
     "links": ("root", "iptables"),
     "packets": ("root", "iptables"),
+    "queries": ("root", "iptables"),
     "disk": ("root", "mkfs.ext4", "loop"),
 }
 """What parts of a node need, see parts.Parts."""

@@ -1,4 +1,4 @@
-"""A compose file as the cluster: each service is a node.
+"""A compose file as the cluster: its servers are the nodes, and what they depend on runs beside them.
 
 Compose only reads the file. The harness starts each service's image on a node, as it starts any other server. So every
 fault works, and a server that is killed comes back with its address, its ports and its data.
@@ -12,8 +12,10 @@ import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from graphlib import TopologicalSorter
+from itertools import product
+from pathlib import Path, PurePosixPath
 from typing import Any, Final, NamedTuple
 
 import yaml
@@ -28,6 +30,8 @@ from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
 
 LIMIT_S: Final = 60.0
+SCHEMAS: Final = "/docker-entrypoint-initdb.d"
+"""The images of databases only read this folder, and few projects mark it as read-only."""
 
 Service = Mapping[str, Any]
 """A service as `docker compose config` prints it."""
@@ -47,7 +51,9 @@ class _Volume(NamedTuple):
     def is_shown(self) -> bool:
         """Whether it has settings from this host. Any other one holds data, and is empty in each run."""
         path = Path(self.source)
-        return path.is_absolute() and (path.is_file() or (self.is_read_only and path.is_dir()))
+        return path.is_absolute() and (
+            path.is_file() or ((self.is_read_only or self.target.rstrip("/") == SCHEMAS) and path.is_dir())
+        )
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
@@ -63,10 +69,14 @@ class ComposeFile:
     Attributes:
         path: of the file.
         where: the description's key and the file, for messages.
-        services: by name, in the order of the nodes.
+        services: those of the nodes, by name, in the order of the nodes.
+        used: all services that run, by name.
+        helpers: the service and the number of the replica on each further machine, by the machine's name.
+        before, after: the helpers and one-shot services that start before and after the nodes, in their order.
+        replaced: the services that the description starts in its own way.
         project: the name with which Compose tags the images that it builds.
         networks: the engine's name of each network, by its key in the file.
-        skipped: the one-shot services that the nodes would wait for.
+        skipped: the one-shot services that are not run, each with the reason.
 
     Raises:
         UsageError: the file is wrong, or has something that a node cannot have.
@@ -86,25 +96,115 @@ class ComposeFile:
         if not named and "name" not in content:  # Compose 1 also prints the services of inactive profiles
             active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
             found = {name: each for name, each in found.items() if active.intersection(each.get("profiles") or active)}
+        self._content, self._found = content, found
+        self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
+        for name in description.services:
+            where = description.where(f"services.{name}")
+            if name in named:
+                raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
+            if name not in self.replaced:
+                require_known(name, found, f"{where}: {description.server.compose} has no such service")
         one_shots = {name for each in found.values() for name in _awaited_to_end(each)}
-        self.services = {name: found[name] for name in named or sorted(found.keys() - one_shots)}
-        self.skipped = sorted({name for each in self.services.values() for name in _awaited_to_end(each)})
+        servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
+        replicated = [name for name in servers if self.replicas(name) > 1]
+        self.services = {name: found[name] for name in named or replicated or servers}
+        self._plan(description.services, one_shots)
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {key: (each or {}).get("name") or f"{self.project}_{key}" for key, each in networks.items()}
-        if not self.services:
+        if not any(map(self.replicas, self.services)):
             hint = (
                 "add one service for each node; if the services have profiles, list them under `services` in [server]"
             )
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
 
-    def names_of(self, name: str) -> Iterator[str]:
-        """Yield the names by which the other services reach a service."""
-        service = self.services[name]
+    def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
+        """Choose the services that run beside the nodes, and their order."""
+        others = self._with_needs([*self.services, *wanted]) - {*self.services, *self.replaced}
+        lasting = [*self.services, *others - one_shots]
+        self.skipped: dict[str, str] = {}
+        self.helpers: dict[str, tuple[str, int]] = {}
+        self.before: list[str] = []
+        self.after: list[str] = []
+        graph = {name: sorted(self._with_needs([name]) & others - {name}) for name in sorted(others)}
+        for name in TopologicalSorter(graph).static_order():
+            is_late = not self._with_needs([name]).isdisjoint(self.services)
+            if re.fullmatch(r"n\d+", name):
+                raise UsageError(f"{self.where}: {name} has the name of a node", "list it under `services` in [server]")
+            if name not in one_shots:
+                for number in range(1, self.replicas(name) + 1):
+                    self.helpers[machine := name if number == 1 else f"{name}-{number}"] = name, number
+                    (self.after if is_late else self.before).append(machine)
+            elif is_late or (self._with_needs([name]) <= one_shots and self._is_local(name, lasting)):
+                self.skipped[name] = "it waits for a node" if is_late else "it could only prepare files for the others"
+            else:
+                self.before.append(name)
+        self.used = {name: self._found[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
+        self._lasting = sorted(lasting)
+
+    def _is_local(self, name: str, lasting: Sequence[str]) -> bool:
+        """Return whether a one-shot service that depends on nothing has no database, or works on another's volume."""
+        theirs = {each.source for other in lasting for each in self.volumes(other) if each.source and not each.is_shown}
+        has_database = self.replaced or len(lasting) > len(self.services)
+        return not has_database or any(each.source in theirs for each in self.volumes(name))
+
+    def _with_needs(self, names: Iterable[str]) -> set[str]:
+        """Return these services, and all on which they depend."""
+        found = [name for name in names if name in self._found]
+        for service in (self._found[name] for name in found if name not in self.replaced):
+            needs = [*(service.get("depends_on") or ()), *(it.partition(":")[0] for it in service.get("links") or ())]
+            found += [name for name in needs if name in self._found and name not in found]
+        return set(found)
+
+    def replicas(self, name: str) -> int:
+        """Return how many containers a service has."""
+        service = self._found[name]
+        return int((service.get("deploy") or {}).get("replicas", service.get("scale", 1)))
+
+    @property
+    def scales(self) -> bool:
+        """Whether the nodes are replicas of one service, so that there can be any number of them."""
+        name, *others = self.services
+        return not others and bool(self.replicas(name) > 1 or self.helpers or self.replaced)
+
+    def places(self, machines: Sequence[Node]) -> dict[str, tuple[str, int]]:
+        """Return the service and the number of the replica on each machine that has one, by the machine's name."""
+        nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced)]
+        counts = {name: len(nodes) if self.scales else self.replicas(name) for name in self.services}
+        replicas = [(name, at + 1) for name, count in counts.items() for at in range(count)]
+        self._refuse_shared_volumes(counts)
+        stand_ins = {name: (name, 1) for name in self.replaced if name in self._found}
+        return dict(zip(nodes, replicas, strict=True)) | self.helpers | stand_ins
+
+    def fixed_addresses(self, name: str) -> list[str]:
+        """Return the addresses that the file gives to a service."""
+        networks = filter(None, (self._found[name].get("networks") or {}).values())
+        return [each["ipv4_address"] for each in networks if "ipv4_address" in each]
+
+    def volumes(self, name: str) -> list[_Volume]:
+        """Return the volumes of a service, with its secrets and configs.
+
+        Raises:
+            UsageError: a secret or a config is not a file.
+        """
+        found = _volumes(self._found[name])
+        for key, folder in (("secrets", "/run/secrets"), ("configs", "/")):
+            for each in self._found[name].get(key) or ():
+                source, target = (each, None) if isinstance(each, str) else (each["source"], each.get("target"))
+                file = self.path.parent / ((self._content.get(key) or {}).get(source) or {}).get("file", "")
+                if not file.is_file():
+                    what = f"{self.where}: {source} among the `{key}` of the service {name} is not a file"
+                    raise UsageError(what, "give it a `file` that exists")
+                found.append(_Volume(str(file), str(PurePosixPath(folder, target or source)), is_read_only=True))
+        return found
+
+    def names_of(self, name: str, number: int = 1) -> Iterator[str]:
+        """Yield the names by which the other services reach a replica of a service."""
+        service = self._found[name]
         own = [name, service.get("hostname"), service.get("container_name")]
         if not service.get("container_name"):
-            own += [sign.join((self.project, name, "1")) for sign in "-_"]
+            own += [sign.join((self.project, name, str(number))) for sign in "-_"]
         if domain := service.get("domainname"):
             own.append(f"{service.get('hostname') or name}.{domain}")
         for key, network in (service.get("networks") or {"default": None}).items():
@@ -129,45 +229,51 @@ class ComposeFile:
 
     def _refuse_sharing(self) -> None:
         """Refuse services that would behave differently as nodes, which share nothing but a network."""
-        writers: dict[str, str] = {}
-        for name, service in self.services.items():
-            if (service.get("deploy") or {}).get("replicas", service.get("scale", 1)) != 1:
-                raise UsageError(
-                    f"{self.where}: the service {name} has replicas, which are not supported",
-                    "write one service for each node",
-                )
+        for name, service in self.used.items():
             if mode := service.get("network_mode"):
                 raise UsageError(
                     f"{self.where}: the service {name} has the unsupported network_mode {mode}", "remove that setting"
                 )
-            for key in ("secrets", "configs", "volumes_from"):
-                if service.get(key):
-                    what = f"{self.where}: the service {name} uses `{key}`, which is not supported"
-                    raise UsageError(what, "mount each file as a read-only volume")
-            for source in (each.source for each in _volumes(service) if each.source and not each.is_shown):
-                if writers.setdefault(source, name) != name:
-                    what = f"{self.where}: {writers[source]} and {name} both write to the volume {source}"
-                    raise UsageError(
-                        what, "give each service its own volume, or mark a shared one as read-only with :ro"
-                    )
+            if service.get("volumes_from"):
+                what = f"{self.where}: the service {name} uses `volumes_from`, which is not supported"
+                raise UsageError(what, "mount each file as a read-only volume")
+        self._refuse_shared_volumes({})
+
+    def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
+        """Refuse a volume through which containers could talk. `counts` replaces the file's numbers of replicas."""
+        uses = [
+            (name, each) for name in self._lasting for each in self.volumes(name) if each.source and not each.is_shown
+        ]
+        for (writer, written), (other, used) in product(uses, uses):
+            if written.is_read_only or written.source != used.source:
+                continue
+            if writer != other:
+                who = f"{other} reads what {writer} writes" if used.is_read_only else f"{writer} and {other} both write"
+            elif counts.get(writer, self.replicas(writer)) > 1:
+                who = f"all replicas of {writer} write"
+            else:
+                continue
+            hint = "give each service its own volume, or mark a shared one as read-only with :ro"
+            raise UsageError(f"{self.where}: {who} to the volume {written.source}", hint)
 
 
 class ComposeServers:
     """Servers that are the services of a compose file; see Servers."""
 
     def __init__(self, file: ComposeFile) -> None:
-        self._file, self._services = file, file.services
-        self._images = {name: _image(file, name) for name in file.services}
-        self._volumes = {name: _volumes(each) for name, each in file.services.items()}
+        self._file, self._services = file, file.used
+        self._images = {name: _image(file, name) for name in file.used}
+        self._volumes = {name: file.volumes(name) for name in file.used}
         sources = [Path(each.source) for volumes in self._volumes.values() for each in volumes if each.is_shown]
         self.paths = [*(image.folder for image in self._images.values()), *sources]
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
-        for name in file.skipped:
+        for name, why in file.skipped.items():
             _log.warning(
-                "%s: the one-shot service %s is not run; if it initializes the cluster, "
+                "%s: the one-shot service %s is not run, because %s; if it initializes the cluster, "
                 "do that with `setup` in [server]",
                 file.where,
                 name,
+                why,
             )
         for name, volumes in self._volumes.items():
             for source, target, *_ in (each for each in volumes if not each.is_shown and _has_files(each.source)):
@@ -178,24 +284,41 @@ class ComposeServers:
                 _log.warning("%s: %s", file.where, what)
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """See Servers. Each name of a service, and each fixed address, stands for the address of its node."""
-        hosts: dict[str, str] = {}
-        moved = {}
-        for (each, service), node in zip(self._services.items(), nodes, strict=True):
-            hosts |= dict.fromkeys(self._file.names_of(each), node.ip)
-            for network in filter(None, (service.get("networks") or {}).values()):
-                moved[network.get("ipv4_address")] = node.ip
+        """See Servers."""
+        return self._launch(*self._file.places(nodes)[values["name"]], nodes)
+
+    def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
+        """Return how a one-shot service starts."""
+        return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
+
+    def health_check(self, name: str) -> Sequence[str]:
+        """Return the command that checks a service, from the file or from its image; empty if there is none."""
+        given = self._services[name].get("healthcheck") or {}
+        test = given.get("test") or self._images[name].health_check or ["NONE"]
+        kind, *words = ["CMD-SHELL", test] if isinstance(test, str) else test
+        if given.get("disable") or kind == "NONE":
+            return ()
+        return ["/bin/sh", "-c", *words] if kind == "CMD-SHELL" else words
+
+    def _launch(self, name: str, number: int, machines: Sequence[Node]) -> Launch:
+        """Each name of a service, and each fixed address, stands for the address of its first machine."""
+        addresses = {node.name: node.ip for node in machines}
+        hosts, moved = {each: addresses[each] for each in self._file.replaced}, {}
+        places = self._file.places(machines)
+        for machine, (each, replica) in places.items():
+            hosts = dict.fromkeys(self._file.names_of(each, replica), addresses[machine]) | hosts
+            moved |= dict.fromkeys(self._file.fixed_addresses(each), addresses[machine])
 
         def readdressed(text: object) -> str:
             return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
 
-        name = list(self._services)[values["index0"]]
         service, image = self._services[name], self._images[name]
         entrypoint, command = _words(service.get("entrypoint")), _words(service.get("command"))
         if entrypoint is None:
             entrypoint, command = image.entrypoint, image.command if command is None else command
         given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
-        hostname, workdir = service.get("hostname") or name, service.get("working_dir") or image.workdir
+        own = f"{self._file.project}-{name}-{number}" if (name, 2) in places.values() else name  # it may be their id
+        hostname, workdir = service.get("hostname") or own, service.get("working_dir") or image.workdir
         links = (link.partition(":") for link in service.get("links") or ())
         hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
         hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
@@ -212,7 +335,7 @@ class ComposeServers:
 
 def _image(file: ComposeFile, name: str) -> Image:
     """Return the image of a service. The two generations of Compose name an image that they build differently."""
-    service = file.services[name]
+    service = file.used[name]
     *others, last = [service["image"]] if "image" in service else [f"{file.project}{sign}{name}" for sign in "_-"]
     for tag in (*others, last):
         try:

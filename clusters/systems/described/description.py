@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -54,6 +54,28 @@ class ServerTable(msgspec.Struct, kw_only=True):
     stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
 
 
+class ServiceTable(msgspec.Struct, kw_only=True):
+    """[services.NAME]: a database or another server that the nodes share."""
+
+    system: str | None = None
+    options: dict[str, str | int] = {}
+    image: str | None = None
+    init: Words | None = None
+    start: Words | None = None
+    env: dict[str, str | int] = {}
+    files: list[str] = []
+    config: dict[str, str] = {}
+    ready: Any = None
+    migrate: Any = None
+    survives: list[Literal["kill"]] | None = None
+    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 60.0
+
+    @property
+    def is_of_compose(self) -> bool:
+        """Whether the table leaves it to the compose file how the service starts."""
+        return self.system is None and self.start is None and self.image is None
+
+
 class ClientTable(HttpDefaults, kw_only=True):
     """[client]: how operations get to a server. Its tables of HTTP requests are in Description.requests."""
 
@@ -74,6 +96,7 @@ class _File(msgspec.Struct, kw_only=True):
     not_in_all: dict[str, str] = {}
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
+    services: dict[str, Any] = {}
     server: Any
     client: Any
     status: Any = None
@@ -98,6 +121,8 @@ class Description:
         requests: by facet, its table of HTTP requests.
         status, members, digest, actions, upgrade: these tables, or None.
         files: by kind, the globs of the files that the fault damage may hit.
+        services: their tables, by name.
+        renamed: for messages, what the file calls [server] and its keys, if `server` was made from a service's table.
     """
 
     file: str
@@ -115,6 +140,8 @@ class Description:
     actions: Any
     upgrade: Any
     files: Mapping[str, Sequence[str]]
+    services: Mapping[str, ServiceTable] = field(default_factory=dict)
+    renamed: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -124,24 +151,24 @@ class Description:
     @property
     def placeholders(self) -> Sequence[str]:
         """The names that every text may have."""
-        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options)
+        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
 
     def where(self, section: str, key: str = "") -> str:
         """Return a place in the file, for a message."""
-        return f"{self.file}: [{section}] {key}".rstrip()
+        return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
 
     def values(self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str]) -> dict[str, Any]:
         """Return the values of `placeholders` for one node.
 
         Args:
-            node: one of the nodes, or a proxy with its name.
+            node: one of the nodes, or a proxy with its name. The machine of a service counts as a first node.
             nodes: of the cluster.
             chosen: the version and the options of the run.
         """
         names = [each.name for each in nodes]
 
         def own(one: Node) -> dict[str, Any]:
-            at = names.index(one.name)
+            at = names.index(one.name) if one.name in names else 0
             return {**chosen, "name": one.name, "ip": one.ip, "index": at + 1, "index0": at, "folder": one.folder}
 
         peers = {each.name: templates.fill(self.server.peer, own(each)) for each in nodes}
@@ -213,11 +240,21 @@ def read_description(file: str) -> Description:
         actions=top.actions,
         upgrade=top.upgrade,
         files=dict(top.files.items()),
+        services=_services(top, file),
     )
     templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
     _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
     _check_patterns(found.server.log_excuses, found.where("server", "log_excuses"))
     return found
+
+
+def _services(top: _File, file: str) -> dict[str, ServiceTable]:
+    taken = (*_RESERVED, *top.options)
+    for name in top.services:
+        if not re.fullmatch(r"(?!n\d+\Z)[A-Za-z][\w-]{0,39}", name, re.ASCII) or name in taken:
+            hint = f"choose a word such as db. These names are taken: n1, n2, …, {', '.join(taken)}"
+            raise UsageError(f"{file}: [services] has an invalid name {name!r}", hint)
+    return {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in top.services.items()}
 
 
 def default_name(file: str) -> str:

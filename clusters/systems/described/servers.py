@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Protocol
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node, Root
 from kingslayer.clusters.packages.binaries import copy_binary, sha256
+from kingslayer.clusters.packages.environments import installation_of, modules_in, virtual_environment_of
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
@@ -45,7 +46,7 @@ class Servers(Protocol):
     builds: dict[str, str]
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return how the server of the node with these values starts."""
+        """Return how the server of the node with these values starts. `nodes` includes the services."""
 
 
 def commands_of(description: Description) -> dict[str, list[str]]:
@@ -79,9 +80,10 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     commands = {}
     for key in ("start", "first", "join"):
         if (command := getattr(server, key)) is not None:
-            commands[key] = words = templates.words_of(command, f"{where} {key}")
-            templates.check_words(words, description.placeholders, f"{where} {key}")
-            templates.check(words[0], ("version", *description.options), f"{where} {key}: the program")
+            place = description.where("server", key)
+            commands[key] = words = templates.words_of(command, place)
+            templates.check_words(words, description.placeholders, place)
+            templates.check(words[0], ("version", *description.options), f"{place}: the program")
     return commands
 
 
@@ -91,10 +93,12 @@ class ProgramServers:
     Args:
         description: of the system.
         chosen: the version and the options of the run.
+        is_installed: the program may need the other files of its installation, as a database does.
     """
 
-    def __init__(self, description: Description, chosen: Values) -> None:
-        self._description = description
+    def __init__(self, description: Description, chosen: Values, *, is_installed: bool = False) -> None:
+        self._description, self._is_installed = description, is_installed
+        self._env: dict[str, str] = {}
         self._commands = commands_of(description)
         self._replaced: dict[str, Sequence[str]] = {}
         self.paths: list[Path] = []
@@ -115,11 +119,14 @@ class ProgramServers:
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """See Servers."""
         words = _words(self._commands, values)
-        return Launch([each for word in words for each in self._replaced.get(word, (word,))], {})
+        return Launch([each for word in words for each in self._replaced.get(word, (word,))], self._env)
 
     def _install(self, program: str, where: str) -> None:
         """Copy a program with its libraries. One among `files` stays in its place: it may need the files around it."""
         path = require_program(program, self._description.folder, where)
+        if self._keep_in_environment(program, path.parent.resolve() / path.name):
+            self.builds["binary"] = sha256(path)
+            return
         if "/" not in program:  # the nodes look for it on their own PATH
             return
         self.builds["binary"] = sha256(path)
@@ -133,6 +140,22 @@ class ProgramServers:
         self._replaced[program] = installed.command
         self.paths += installed.paths
 
+    def _keep_in_environment(self, program: str, path: Path) -> bool:
+        """Show the nodes the environment that a program belongs to. Return whether it has one."""
+        if re.fullmatch(r"python[\d.]*", program):  # it means the node's own Python, whatever is activated here
+            return False
+        if found := virtual_environment_of(path):
+            folder = self._description.folder
+            self._env = {"PYTHONPATH": str(folder)}  # `uvicorn app:app` expects to run in the project's folder
+            found = [*found, *modules_in(folder)]
+        elif self._is_installed and (found := installation_of(path.resolve())):
+            path = path if path.is_relative_to(found[0]) else path.resolve()
+        else:
+            return False
+        self.paths += found
+        self._replaced[program] = (str(path),)
+        return True
+
     def _show(self, word: str) -> None:
         """Make a relative path absolute, as in server.js or --config=./conf. A server works in its node's folder."""
         found = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
@@ -140,7 +163,7 @@ class ProgramServers:
             return
         path = self._description.folder / found[2]
         if path.exists() if found[2].startswith(("./", "../")) else re.search("[./]", found[2]) and path.is_file():
-            self._replaced[word] = (f"{found[1]}{path.resolve()}",)
+            self._replaced.setdefault(word, (f"{found[1]}{path.resolve()}",))
             self.paths.append(path.resolve())
 
 

@@ -15,7 +15,7 @@ from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.actions import actions_of
 from kingslayer.clusters.systems.described.clients import Clients
-from kingslayer.clusters.systems.described.description import Description, read_description
+from kingslayer.clusters.systems.described.description import Description, ServiceTable, read_description
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
@@ -28,6 +28,7 @@ from kingslayer.clusters.systems.described.servers import (
     Servers,
     commands_of,
 )
+from kingslayer.clusters.systems.described.services import ComposeService, Service, run_to_end, services_in
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Step, step_of
 from kingslayer.clusters.systems.described.templates import Values
@@ -36,11 +37,13 @@ from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
 from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
-    from kingslayer.clusters.systems.described.compose import ComposeFile
+    from kingslayer.clusters.systems.described.compose import ComposeFile, ComposeServers
 
 POLL_S: Final = 0.05
 READY_S: Final = 3.0
 """How long one look at `ready` may take."""
+RESTARTS_MAX: Final = 2
+"""How often a new replica is started again: replicas that create their tables at once may fail each other."""
 
 
 def system_class(file: str) -> type[DescribedSystem]:
@@ -78,7 +81,9 @@ class DescribedSystem:
         self._nodes: Sequence[Node] = ()
         self._contacts: dict[str, Node] = {}
         self.upgraded: set[str] = set()
+        self._machines: Sequence[Node] = ()
         commands_of(description)
+        self._own_services = services_in(description, self._chosen)
         self._ready = step_of(description.server.ready, description, description.where("server", "ready"))
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
@@ -114,19 +119,27 @@ class DescribedSystem:
 
     @property
     def nodes(self) -> Sequence[Node]:
-        """The nodes of the cluster. `boot` sets them, or the harness in a client process."""
+        """The nodes of the cluster. `boot` sets them, or the harness in a client process, with the services."""
         return self._nodes
 
     @nodes.setter
     def nodes(self, nodes: Sequence[Node]) -> None:
-        self._nodes = nodes
+        self._machines, self._nodes = nodes, [node for node in nodes if node.name not in self._services]
         if self._clients.spoken is not None:
-            self._clients.spoken.nodes = nodes
+            self._clients.spoken.nodes = self._nodes
+
+    def shared_services(self) -> Mapping[str, Sequence[str]]:
+        """See HasServices."""
+        return {name: service.survives for name, service in self._services.items()}
 
     @property
     def node_count(self) -> int | None:
         """How many nodes the cluster must have; None if the user chooses."""
-        return None if self.description.server.compose is None else len(self._compose.services)
+        return (
+            None
+            if self.description.server.compose is None
+            else sum(map(self._compose.replicas, self._compose.services))
+        )
 
     def missing_client(self) -> UsageError | None:
         """See ServerSystem."""
@@ -137,7 +150,7 @@ class DescribedSystem:
         for warning in idle_keys(self.description):
             logging.getLogger(__name__).warning("warning: %s", warning)
         self._clients.require_program(self._chosen)
-        return self._servers.paths
+        return [*self._servers.paths, *(path for each in self._services.values() for path in each.install())]
 
     async def install_next(self) -> Sequence[Path]:
         """See HasUpgrades."""
@@ -151,20 +164,37 @@ class DescribedSystem:
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. A failure shows how a server was started, because a wrong command is its most usual cause."""
-        if self.node_count not in (None, len(nodes)):
+        self.nodes = nodes
+        nodes = self._nodes
+        if self.node_count not in (None, len(nodes)) and not self._compose.scales:
             what = f"{self._compose.where} has {self.node_count} services, but the run has {len(nodes)} nodes"
             raise UsageError(
                 what,
                 f"ask for {self.node_count} nodes, or list the services that are nodes under `services` in [server]",
             )
-        self.nodes, self.builds = nodes, self._servers.builds
+        self.builds = self._servers.builds
         self._contacts, self.upgraded = {}, set()
+        before, after = (self._compose.before, self._compose.after) if self.node_count else ([], [])
+        await self._boot_services([*self._own_services, *before])
         try:
             await self._start_all(nodes)
+            await self._boot_services(after)
             await self._ask_all(nodes)
         except (ClusterError, ContractError) as error:
             error.hint += self._how_started(nodes[0])
             raise
+
+    async def _boot_services(self, names: Sequence[str]) -> None:
+        """Boot services one after the other. A one-shot service borrows the first node, which is still empty."""
+        machines = {node.name: node for node in self._machines}
+        for name in names:
+            if name in self._services:
+                await self._services[name].boot(machines[name], self.values(machines[name]), self._machines)
+            else:
+                launch = self._compose_servers.launch_once(name, self._machines)
+                limit_s = self.description.services.get(name, ServiceTable()).timeout_s
+                await run_to_end(self._nodes[0], launch, f"{self._compose.where}: {name}", limit_s)
+                await self._nodes[0].wipe()
 
     async def _start_all(self, nodes: Sequence[Node]) -> None:
         """Start the servers. If the first node has a command of its own, the others join it one after the other."""
@@ -212,6 +242,9 @@ class DescribedSystem:
     async def start(self, node: Node) -> None:
         """See System."""
         values = self.values(node)
+        if service := self._services.get(node.name):
+            await service.start(node, values, self._machines)
+            return
         argv, env, root, _ = self._launch(node)
         given = {name: templates.fill(str(text), values) for name, text in self.description.server.env.items()}
         try:
@@ -227,6 +260,8 @@ class DescribedSystem:
 
     async def ready(self, node: Node) -> bool:
         """See System."""
+        if service := self._services.get(node.name):
+            return not await service.why_not_ready(node, self.values(node))
         try:
             async with asyncio.timeout(READY_S):
                 await self._ready(self.values(node))
@@ -241,9 +276,20 @@ class DescribedSystem:
         return ComposeFile(self.description)
 
     @cached_property
+    def _services(self) -> Mapping[str, Service]:
+        """The services by the names of their machines."""
+        helpers = {} if self.description.server.compose is None else self._compose.helpers
+        return self._own_services | {
+            machine: ComposeService(self.description, name, lambda: self._compose_servers)
+            for machine, (name, _) in helpers.items()
+        }
+
+    @cached_property
     def _servers(self) -> Servers:
-        if self.description.server.compose is None:
-            return self._servers_of(self.version)
+        return self._servers_of(self.version) if self.description.server.compose is None else self._compose_servers
+
+    @cached_property
+    def _compose_servers(self) -> ComposeServers:
         from kingslayer.clusters.systems.described.compose import ComposeServers
 
         return ComposeServers(self._compose)
@@ -258,12 +304,13 @@ class DescribedSystem:
 
     def _launch(self, node: Node) -> Launch:
         servers = self._next_servers if node.name in self.upgraded else self._servers
-        return servers.launch(self.values(node), self._nodes)
+        return servers.launch(self.values(node), self._machines)
 
     def values(self, node: Node) -> Values:
         """Return the values of the placeholders for a node."""
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen)
+        values |= {each.name: each.ip for each in self._machines if each.name in self.description.services}
         contact = self._contacts.get(node.name)
         return values if contact is None else values | {"first": contact.ip, JOINS: True}
 
@@ -293,7 +340,8 @@ class DescribedSystem:
                 )
             is_late = loop.time() >= end_s
             if await node.state() == "dead":
-                if self._launch(node).restarts and not is_late:
+                may_retry = self._services and len(await node.ends()) <= RESTARTS_MAX
+                if (may_retry or self._launch(node).restarts) and not is_late:
                     await self.start(node)
                 else:
                     why, is_late = f"the server process ended{await _exit_code(node)}", True

@@ -93,7 +93,7 @@ def main() -> None:
     job = msgspec.json.decode(orders.readline(), type=Job)
     node.link(path for path in job.server_files if not os.path.lexists(path))
     os.mkdir(node.PIPES, 0o700)
-    for name in job.config.node_names():
+    for name in (*job.config.node_names(), *job.services):
         for end in ("in", "out"):
             os.mkfifo(f"{node.PIPES}/{name}.{end}", 0o600)
     os.write(output.fileno(), b"ready\n")

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets
+from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets, services_of
 from kingslayer.api.errors import (
     ClusterError,
     ContractError,
@@ -41,6 +41,7 @@ from kingslayer.api.protocols import (
     System,
 )
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
@@ -72,6 +73,8 @@ class Cluster:
 
     Attributes:
         info: what the system states about itself.
+        services: the machines of the services that the nodes share, by name. They are not among `nodes`.
+        outage: says which service has ended by itself since the boot, if one has. Servers may then stop, too.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
         mistakes: the answers of `why_silent` that come from a mistake in the system's `ready`.
     """
@@ -82,6 +85,8 @@ class Cluster:
         self.info = info_of(system)
         self.names = names
         self.nodes: Mapping[str, Node] = {}
+        self.services: Mapping[str, Node] = {}
+        self.outage = ""
         self.clients: Mapping[str, ClientProcess] = {}
         self.relays: Mapping[str, RelayLink] = {}
         self.parts: Collection[str] = ()
@@ -89,6 +94,11 @@ class Cluster:
         self.mistakes: set[str] = set()
         self._hosts = Hosts()
         self._first_digests: dict[str, NodeDigest] = {}
+
+    @property
+    def machines(self) -> Mapping[str, Node]:
+        """The nodes, and then the services."""
+        return {**self.nodes, **self.services}
 
     async def up(self, paths: Sequence[Path], parts: Collection[str] = ()) -> None:
         """Start the machines.
@@ -100,13 +110,17 @@ class Cluster:
         Raises:
             ClusterError: a machine does not start; all are removed again.
         """
+        shared = services_of(self.system)
         try:
             with booting():
-                nodes = await self.backend.up(self.names, paths, parts)
+                nodes = await self.backend.up([*self.names, *shared], paths, parts)
+                self.services = {node.name: node for node in nodes if node.name in shared}
+                for node in (each for each in nodes if shared and isinstance(each, RemoteNode)):
+                    await node.forget_peers([each.ip for each in self.services.values()])
         except BaseException:
             await self.backend.down()
             raise
-        self.nodes = {node.name: node for node in nodes}
+        self.nodes = {node.name: node for node in nodes if node.name not in shared}
         self.parts = parts
 
     async def boot(self, *, replaces_nodes: bool = False, facets: Collection[str] = ()) -> None:
@@ -124,13 +138,14 @@ class Cluster:
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
         self._first_digests, self.only_leader_is_ready = {}, False
+        self.outage = ""
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes
         if isinstance(self.system, ProbesFacets):
             self.system.probed_facets = facets
-        await asyncio.gather(*(node.wipe() for node in self.nodes.values()))
+        await asyncio.gather(*(node.wipe() for node in self.machines.values()))
         try:
-            await call(self.system, "boot", list(self.nodes.values()))
+            await call(self.system, "boot", list(self.machines.values()))
         except ClusterError as error:
             if closed := await unreachable(self.nodes.values()):
                 message = f"{error.message}. This machine cannot connect to {', '.join(closed)}"
@@ -156,7 +171,7 @@ class Cluster:
 
     async def down(self) -> None:
         """Stop the system and remove the machines."""
-        self.nodes = {}
+        self.nodes, self.services = {}, {}
         await self.backend.down()
 
     @asynccontextmanager
@@ -186,7 +201,7 @@ class Cluster:
         Raises:
             ClusterError: a process does not start.
         """
-        await self._hosts.start(count, config, [*map(self._as_clients_see, self.nodes)])
+        await self._hosts.start(count, config, [*map(self._as_clients_see, self.nodes), *self.services.values()])
         self.clients = self._hosts.hosts
 
     async def end_clients(self) -> None:
@@ -229,7 +244,7 @@ class Cluster:
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
         """
-        node = self.nodes[name]
+        node = self.machines[name]
         starts = node.starts
         try:
             await call(self.system, "start", node)
@@ -365,7 +380,7 @@ class Cluster:
         Where only the leader is ready, a follower serves if its server runs and there is one leader.
         """
         why = await self._why_not_ready(name)
-        if why == NOT_READY and self.only_leader_is_ready:
+        if why == NOT_READY and self.only_leader_is_ready and name in self.nodes:
             others = await asyncio.gather(*(self._why_not_ready(other) for other in self.names if other != name))
             with suppress(HarnessError):  # its machine may be gone
                 return "" if others.count("") == 1 and await self.nodes[name].state() == "running" else why
@@ -373,7 +388,7 @@ class Cluster:
 
     async def _why_not_ready(self, name: str) -> str:
         try:
-            ready = await limited(LIMITS_S["ready"], self.system.ready, self.nodes[name])
+            ready = await limited(LIMITS_S["ready"], self.system.ready, self.machines[name])
             return "" if ready else NOT_READY
         except NotLeader:
             return NOT_READY

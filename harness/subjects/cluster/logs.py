@@ -46,14 +46,14 @@ async def fetch_logs(
         ContractError: a pattern is not a regular expression.
     """
     alarms = Alarms(cluster.system)
-    for name, node in cluster.nodes.items():
+    for name, node in cluster.machines.items():
         for log in cluster.system.logs:
             stored = f"{files.NODES}/{name}/{Path(log).name}"
             try:
                 size = await node.size(log)
                 start = max(0, size - files.LOG_BYTES)
                 folder.write(stored, await node.read(log, offset=start))
-                if recorder is None:
+                if recorder is None or name in cluster.services:  # a service is not under test
                     continue
                 borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
                 found = await _first_of_each(_search(node, log, size, alarms), borders)
@@ -61,10 +61,10 @@ async def fetch_logs(
                     folder.write(f"{stored}.alarms", b"\n[...]\n".join(early))
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {name}: {error}")
-                if recorder is not None:
+                if recorder is not None and name in cluster.nodes:
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
                 continue
-            for alarm in found:
+            for alarm in (each._replace(shortage=cluster.outage or each.shortage) for each in found):
                 recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, alarm.value(log))
             recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(size)))
 

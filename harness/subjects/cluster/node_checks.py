@@ -16,8 +16,9 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.api.errors import HarnessError
+from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import Node, NodeDigest
+from kingslayer.clusters.systems.shared.server import log_tail
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.stalls import record_stall
@@ -44,6 +45,7 @@ CATCH_UP_S: Final = 10.0
 """They are asked for this long while one that serves has not reached the state of the others."""
 
 SPARED_MAX: Final = 3
+SERVICE_POLL_S: Final = 0.5
 
 Condition = Mapping[str, Sequence[str]]
 """The state of a node that faults change, by part (rules, mounts, limits, …): one text for each item."""
@@ -51,13 +53,13 @@ Condition = Mapping[str, Sequence[str]]
 
 async def conditions(cluster: Cluster) -> dict[str, Condition]:
     """Return the present condition of every node, by name."""
-    found = await asyncio.gather(*(node.condition() for node in cluster.nodes.values()))
-    return dict(zip(cluster.nodes, found, strict=True))
+    found = await asyncio.gather(*(node.condition() for node in cluster.machines.values()))
+    return dict(zip(cluster.machines, found, strict=True))
 
 
 async def compare_conditions(cluster: Cluster, before: Mapping[str, Condition], recorder: Recorder) -> None:
     """Record for every node whether it is back in its condition before the faults: ok, or info with what differs."""
-    await asyncio.gather(*(_compare(node, before[name], recorder) for name, node in cluster.nodes.items()))
+    await asyncio.gather(*(_compare(node, before[name], recorder) for name, node in cluster.machines.items()))
 
 
 async def _compare(node: Node, before: Condition, recorder: Recorder) -> None:
@@ -160,7 +162,7 @@ async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) ->
 
 async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
     """Record the stalls of every node that still answers."""
-    for node in cluster.nodes.values():
+    for node in cluster.machines.values():
         before_ns = recorder.now_ns()
         try:
             found = await node.stalls()
@@ -186,7 +188,24 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
             time_ns = now_ns - end.ago_ns
             if time_ns >= 0:  # servers may end while the cluster boots
                 value = msgspec.to_builtins(alarms.explain(end, time_ns))
+                value |= {"shortage": cluster.outage} if cluster.outage else {}
                 recorder.record(f"{ENDED}:{node.name}", "ok", ENDED, node.name, None, value)
+
+
+async def watch_service(cluster: Cluster, name: str) -> None:
+    """Wait until a service ends by itself. The nodes cannot work then, and are not to blame.
+
+    Raises:
+        ClusterError: it has ended, or its machine is gone.
+    """
+    node = cluster.services[name]
+    known = len(await node.ends())
+    while len(ends := await node.ends()) == known or not await cluster.why_silent(name):
+        known = len(ends)
+        await asyncio.sleep(SERVICE_POLL_S)
+    cluster.outage = f"the service {name} ended"
+    what = f"{cluster.outage} with the code {ends[-1].code}, and kingslayer had not ended it"
+    raise ClusterError(what, await log_tail(node))
 
 
 async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:

@@ -150,6 +150,9 @@ class Pace:
 
     async def _restarted(self, name: str) -> None:
         node, end_s = self._cluster.nodes[name], self._now_s() + RESTART_S
+        with suppress(HarnessError):
+            if self._cluster.services and await node.state() == "dead":  # it may notice a lost database late
+                await self._cluster.restart(name)
         if self._starts.pop(name) != node.starts:
             with suppress(HarnessError):  # the run notices by itself when a machine is gone
                 while await self._cluster.why_silent(name) and await node.state() == "running":

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from kingslayer import workloads
+from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.protocols import Backend, HasUpgrades, System
 from kingslayer.api.system_info import info_of, misspellings
@@ -185,7 +186,7 @@ class Session:
         schedule = plan_run(config, missing)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
-        _tell_faults(config, schedule, missing, observer)
+        _tell_faults(config, schedule, missing, self.system, observer)
         return schedule
 
     def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
@@ -271,7 +272,9 @@ def _check_rate(config: RunConfig) -> None:
         )
 
 
-def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, str], observer: Observer) -> None:
+def _tell_faults(
+    config: RunConfig, schedule: Schedule, missing: Mapping[str, str], system: System, observer: Observer
+) -> None:
     planned = families_of(schedule)
     observer.phase(f"faults: {', '.join(planned) or 'none'}")
     if config.schedule:
@@ -279,7 +282,7 @@ def _tell_faults(config: RunConfig, schedule: Schedule, missing: Mapping[str, st
     rest = [name for name in expand(config.nemesis) if name in FAMILIES and name not in planned]
     possible = expand(config.nemesis, missing)
     for name in rest:
-        if name not in possible:
+        if name not in possible and FAMILIES[name].concerns(system):
             observer.phase(f"  no {name}: {missing[name]}")
     if late := ", ".join(name for name in rest if name in possible):
         observer.phase(f"  the run is too short to inject {late}: use a longer --time-limit or a shorter --interval")
@@ -450,4 +453,5 @@ def _job(session: Session, prepared: Prepared, store: Path, answered: answers.An
         user_files=tuple(map(str, user_files(config, store))),
         parts=tuple(sorted(session.parts(prepared))),
         answers=answers.encode(answered),
+        services=tuple(services_of(session.system)),
     )

@@ -153,7 +153,9 @@ class StandingCluster:
                 subject = ClusterSubject(self._cluster, *prepared)
                 result = await Run(subject, self._store, self._observer, stop).execute()
                 if erases and not stop.is_set():
-                    await asyncio.gather(*(node.wipe() for node in self.nodes.values()), return_exceptions=True)
+                    await asyncio.gather(
+                        *(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True
+                    )
                 return result
 
         return self.wait(whole())
@@ -200,9 +202,9 @@ class StandingCluster:
     def _renew(self, config: RunConfig, options: Mapping[str, Any]) -> None:
         """Replace the System object, which may hold state of the last boot, by one with these options."""
         system = system_of(msgspec.structs.replace(config, options=dict(options)))
-        nodes = self.nodes
+        nodes, services = self.nodes, self._cluster.services
         self._cluster = Cluster(self.backend, system, self._cluster.names)
-        self._cluster.nodes, self._cluster.parts = nodes, self._parts
+        self._cluster.nodes, self._cluster.services, self._cluster.parts = nodes, services, self._parts
 
 
 forwarding.restore(__name__)

@@ -157,6 +157,7 @@ class ClusterSubject(Subject):
         await cluster.start_clients(self.config.client_processes or needs_processes * CLIENT_PROCESSES, self.config)
         jobs = [self._watch(name, run.recorder) for name in cluster.names if cluster.has_status]
         jobs += [node.lost() for node in cluster.nodes.values()]
+        jobs += [node_checks.watch_service(cluster, name) for name in cluster.services]
         return jobs + [process.lost() for process in cluster.clients.values()]
 
     async def _watch(self, name: str, recorder: Recorder) -> None:

@@ -211,6 +211,23 @@ class PreparesReplacement(Protocol):
     replaces_nodes: bool
 
 
+@runtime_checkable
+class HasServices(Protocol):
+    """The nodes of this system may share services, such as a database.
+
+    Each service has a machine of that name. `boot` gets these machines after the nodes, and `start` and `ready` are
+    called for them, too. They get no clients, and only the faults that are made for services.
+    """
+
+    def shared_services(self) -> Mapping[str, Sequence[str]]:
+        """Return by name the faults after which a service still has its data: "kill", or none."""
+
+
+def services_of(system: object) -> Mapping[str, Sequence[str]]:
+    """Return the shared services of a system; none if it lacks that capability."""
+    return system.shared_services() if isinstance(system, HasServices) else {}
+
+
 def actions_of(system: object) -> Mapping[str, Callable[[Any, Node], Awaitable[dict[str, Any]]]]:
     """Return the administrative actions of a system; none if it lacks that capability."""
     return system.actions if isinstance(system, HasAdministration) else {}

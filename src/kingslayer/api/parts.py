@@ -73,6 +73,25 @@ class Packets(Protocol):
         """Return what happens to packets by direction; `dropped` counts the packets that a cut has stopped."""
 
 
+class Queries(Protocol):
+    """The queries that the server sends to shared services over TCP, and their answers. `services` are addresses."""
+
+    async def reset(self, services: Sequence[str], share: float) -> None:
+        """Replace this share of the answers by a reset of their connection."""
+
+    async def pause(self, services: Sequence[str], share: float, patience_s: float) -> None:
+        """Hold back a query, and stop the server with SIGSTOP.
+
+        `share` is the chance for each query that continues a request. After `patience_s`, any query is held.
+        """
+
+    async def counts(self) -> Mapping[str, int]:
+        """Return the `answers` and `hits` since `reset` or `pause`; after `pause` also the hits `within_request`."""
+
+    async def disarm(self) -> int:
+        """Send on what is held, and hit nothing more. Return the number of firewall rules that are left."""
+
+
 class Arrivals(msgspec.Struct, frozen=True):
     """The test packets that arrived from one source.
 
@@ -408,6 +427,7 @@ class Parts(Protocol):
 
     links: Links
     packets: Packets
+    queries: Queries
     probes: Probes
     clock: Clock
     cpu: Cpu

@@ -219,6 +219,10 @@ class Cluster(NodeGroup[Node], Protocol):
         """What runs on the nodes."""
 
     @property
+    def services(self) -> Mapping[str, Node]:
+        """The machines of the services that the nodes share, by name. `restart` and `why_silent` take these, too."""
+
+    @property
     def clients(self) -> Mapping[str, ClientProcess]:
         """The processes that hold clients, by name. Empty if clients live in the harness's own process."""
 

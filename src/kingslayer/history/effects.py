@@ -27,6 +27,7 @@ class Effect(StrEnum):
         PAUSES: the servers are stopped while the fault is active, and keep their memory.
         CUTS_LINKS: some nodes do not hear others.
         SKEWS_CLOCKS: servers see a wrong time.
+        LOSES_SERVICE: servers lose a shared service, such as their database. They may stop, then or at a later query.
     """
 
     RESTARTS = "restarts"
@@ -42,6 +43,7 @@ class Effect(StrEnum):
     PAUSES = "pauses"
     CUTS_LINKS = "cuts-links"
     SKEWS_CLOCKS = "skews-clocks"
+    LOSES_SERVICE = "loses-service"
 
 
 _UNRECORDED: Final = {

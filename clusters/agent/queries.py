@@ -1,0 +1,194 @@
+"""Strikes at single queries that the server sends to a service, without knowing their protocol.
+
+A TCP segment with data is a query if it goes to a service, and an answer if it comes from one. So this also works
+through TLS, and on connections that are open already.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import signal
+import socket
+import struct
+import time
+from typing import TYPE_CHECKING, NamedTuple
+
+from kingslayer.clusters.agent.firewall import ANSWERS, QUERIES, address
+from kingslayer.clusters.agent.machine import Machine, Part
+from kingslayer.clusters.agent.packet_queues import ACCEPT, PACKET_HEADER, PAYLOAD, PacketQueues, ShapedLink
+from kingslayer.clusters.agent.processes import signal_all
+
+if TYPE_CHECKING:
+    import selectors
+    from collections.abc import Callable
+
+QUEUE = 6711
+RST = 4
+FOLLOWS_S = 0.05
+"""A query continues a request if it comes this soon after an answer, and the server has told nobody else anything."""
+GATHER_S = 0.2
+"""The time from the first held query to the pause, in which further requests are caught between their queries."""
+
+
+class Segment(NamedTuple):
+    """The headers of a TCP packet."""
+
+    source: str
+    target: str
+    source_port: int
+    target_port: int
+    sequence: int
+    acknowledged: int
+    has_data: bool
+
+    @classmethod
+    def of(cls, packet: bytes) -> Segment:
+        """Read the start of an IPv4 packet. Raises struct.error if it is too short."""
+        first, size, source, target = struct.unpack_from(">BxH8x4s4s", packet)
+        start = (first & 15) * 4
+        source_port, target_port, sequence, acknowledged, offset = struct.unpack_from(">HHIIB", packet, start)
+        ends = socket.inet_ntoa(source), socket.inet_ntoa(target)
+        return cls(*ends, source_port, target_port, sequence, acknowledged, size > start + (offset >> 4) * 4)
+
+    def reply(self) -> Segment:
+        """Return the headers that the sender expects next from the other end."""
+        ports = self.target_port, self.source_port
+        return Segment(self.target, self.source, *ports, self.acknowledged, self.sequence, has_data=False)
+
+    def reset(self) -> bytes:
+        """Return a packet that takes the place of this one, and resets the connection at its receiver."""
+        ends = socket.inet_aton(self.source) + socket.inet_aton(self.target)
+        tcp = struct.pack(">HHIIBBH", self.source_port, self.target_port, self.sequence, 0, 5 << 4, RST, 0)
+        tcp += checksum(ends + struct.pack(">HH", socket.IPPROTO_TCP, 20) + tcp) + bytes(2)
+        ip = struct.pack(">BxH4xBB", 0x45, 40, 64, socket.IPPROTO_TCP)
+        return ip + checksum(ip + ends) + ends + tcp
+
+
+def checksum(data: bytes) -> bytes:
+    """Return the Internet checksum of an even number of bytes."""
+    return (-int.from_bytes(data, "big") % 0xFFFF).to_bytes(2, "big")
+
+
+class _Queue(PacketQueues):
+    """One queue. `decide` returns the packet to send in place of one, b"" to let it pass, or None to hold it."""
+
+    def __init__(self, selector: selectors.BaseSelector, decide: Callable[[Segment], bytes | None]) -> None:
+        super().__init__(QUEUE, selector)
+        self.decide = decide
+        self.held: list[int] = []
+
+    def open(self) -> None:
+        self.by_queue = {QUEUE: ShapedLink(QUEUE, {})}
+        self._open()
+
+    def release(self) -> None:
+        while self.held:
+            self._verdict(QUEUE, self.held.pop(0), ACCEPT, b"")
+
+    def _packet(self, queue: int, fields: dict[int, bytes]) -> None:
+        (identity,) = struct.unpack_from(">I", fields[PACKET_HEADER])
+        try:
+            packet = self.decide(Segment.of(fields.get(PAYLOAD, b"")))
+        except struct.error:
+            packet = b""
+        if packet is None:
+            self.held.append(identity)
+        else:
+            self._verdict(queue, identity, ACCEPT, packet)
+
+
+class Queries(Part):
+    """See kingslayer.api.parts.Queries. A connection is the service's address and the server's port."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self.queue = _Queue(machine.selector, self._decide)
+        self.services: list[str] = []
+        self.share = 0.0
+        self.any_query_s: float | None = None  # from when on any query is held; None if answers are reset instead
+        self.pause_s: float | None = None
+        self.asked: set[tuple[str, int]] = set()
+        self.answered_s: dict[tuple[str, int], float] = {}
+        self.struck: set[tuple[str, int]] = set()
+        self.counts: dict[str, int] = {}
+
+    def do_reset(self, services: list[str], share: float) -> None:
+        self._arm(services, share, None)
+
+    def do_pause(self, services: list[str], share: float, patience_s: float) -> None:
+        self._arm(services, share, time.monotonic() + patience_s)
+
+    def do_counts(self) -> dict[str, int]:
+        return self.counts
+
+    def do_disarm(self) -> int:
+        self.heal()
+        return len(self.machine.firewall.rules(QUERIES, ANSWERS))
+
+    def tick(self) -> float | None:
+        if self.pause_s is None:
+            return None
+        if (left_s := self.pause_s - time.monotonic()) > 0:
+            return left_s
+        self.pause_s = None
+        signal_all(self.machine.family, signal.SIGSTOP)
+        return None
+
+    def heal(self) -> None:
+        self.services, self.pause_s = [], None
+        self.queue.release()  # first: the kernel may drop held packets when the rules change
+        self.machine.firewall.set({QUERIES: [], ANSWERS: []})
+        self.queue.close()
+
+    def _arm(self, services: list[str], share: float, any_query_s: float | None) -> None:
+        self.heal()
+        self.services, self.share, self.any_query_s = [*map(address, services)], share, any_query_s
+        self.asked, self.answered_s, self.struck = set(), {}, set()
+        self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
+        self.queue.open()
+        rest = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
+        sent = [f"-d {each}/32" for each in self.services] if any_query_s is None else ["! -o lo"]
+        self.machine.firewall.set(
+            {QUERIES: [f"{each} {rest}" for each in sent], ANSWERS: [f"-s {each}/32 {rest}" for each in self.services]}
+        )
+
+    def _decide(self, segment: Segment) -> bytes | None:
+        if not segment.has_data:
+            return b""
+        if segment.source in self.services:
+            return self._answer(segment)
+        if segment.target in self.services:
+            return None if self._holds((segment.target, segment.source_port)) else b""
+        self.answered_s.clear()  # the server has answered a client, so its next query may begin another request
+        return b""
+
+    def _answer(self, segment: Segment) -> bytes:
+        if (connection := (segment.source, segment.target_port)) not in self.asked:
+            return b""  # a greeting, or the rest of an answer
+        self.asked.remove(connection)
+        self.answered_s[connection] = time.monotonic()
+        self.counts["answers"] += 1
+        if self.any_query_s is not None or random.random() >= self.share:  # noqa: S311
+            return b""
+        self.counts["hits"] += 1
+        # Otherwise the service would keep the locks of an open transaction until it sends the answer again.
+        with contextlib.suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
+            raw.sendto(segment.reply().reset(), (segment.source, 0))
+        return segment.reset()
+
+    def _holds(self, connection: tuple[str, int]) -> bool:
+        self.asked.add(connection)
+        if self.any_query_s is None or connection in self.struck:
+            return connection in self.struck
+        now_s = time.monotonic()
+        follows = now_s - max(self.answered_s.values(), default=0.0) < FOLLOWS_S  # a pool may change the connection
+        if now_s < self.any_query_s and not (follows and random.random() < self.share):  # noqa: S311
+            return False
+        if not self.struck:
+            self.pause_s = now_s + GATHER_S
+        self.answered_s.clear()
+        self.struck.add(connection)
+        self.counts["hits"] += 1
+        self.counts["within_request"] += follows
+        return True

@@ -1,0 +1,52 @@
+"""Programs that run only in their place: those of a Python virtual environment, or of an installation like conda's."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+from kingslayer.clusters.packages.answers import answered_by_caller
+
+_OF_THE_SYSTEM: Final = (Path("/"), Path("/usr"), Path("/usr/local"))
+"""Every node has its own."""
+
+
+def installation_of(program: Path) -> list[Path]:
+    """Return the folder with the `bin` and `lib` of a program, unless it has none or that is the system's."""
+    prefix = program.parent.parent
+    is_own = program.parent.name == "bin" and (prefix / "lib").is_dir() and prefix not in _OF_THE_SYSTEM
+    return [prefix] if is_own else []
+
+
+@answered_by_caller
+def virtual_environment_of(program: Path) -> list[Path]:
+    """Return the virtual environment of a program, its interpreter and its editable packages; empty if it has none."""
+    venv = program.parent.parent
+    if not (settings := venv / "pyvenv.cfg").is_file():
+        return []
+    homes = re.findall(r"(?m)^home\s*=\s*(/.*?)\s*$", settings.read_text(errors="replace"))
+    interpreters = [(venv / "bin/python").resolve(), *(Path(home, "python") for home in homes)]  # uv's home is a link
+    found = [venv, *(prefix for each in interpreters for prefix in installation_of(each))]
+    for packages in venv.glob("lib/*/site-packages"):
+        found += _editable(packages)
+    return [path for path in dict.fromkeys(found) if path.exists()]
+
+
+def modules_in(folder: Path) -> list[Path]:
+    """Return the modules and packages that Python can import from a folder."""
+    packages = {file.parent for file in folder.glob("*/*.py") if file.parent.name.isidentifier()}
+    return sorted(path for path in {*folder.glob("*.py"), *packages} if path.exists())
+
+
+def _editable(packages: Path) -> Iterator[Path]:
+    for file in packages.glob("*.pth"):
+        yield from (Path(line) for line in file.read_text(errors="replace").splitlines() if line.startswith("/"))
+    for file in packages.glob("*.dist-info/direct_url.json"):  # setuptools uses an import hook instead of a path
+        with suppress(ValueError, LookupError, TypeError):
+            if (origin := json.loads(file.read_bytes()))["dir_info"]["editable"]:
+                yield Path(unquote(urlsplit(origin["url"]).path))

@@ -1,0 +1,53 @@
+"""What `system = "postgres"` stands for in the table of a service: the PostgreSQL that is installed on this host."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.clusters.packages.answers import answered_by_caller
+from kingslayer.clusters.systems.described.description import ServiceTable
+
+NAME: Final = "postgres"
+SURVIVES: Final = ("kill",)
+_OFF_THE_PATH: Final = ("usr/lib/postgresql/*/bin/initdb", "usr/pgsql-*/bin/initdb")
+_SETTINGS: Final = {
+    "listen_addresses": "{ip}",
+    "unix_socket_directories": "",
+    "hba_file": "{folder}/hba.conf",
+    "dynamic_shared_memory_type": "mmap",  # in the node's folder, so that a kill leaves nothing behind
+    "max_connections": "300",
+}
+
+
+def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
+    """Return the table with the commands of PostgreSQL. Its `options` are settings of the server.
+
+    Raises:
+        UsageError: PostgreSQL is not installed.
+    """
+    if (folder := programs()) is None:
+        raise UsageError(f"{where}: PostgreSQL is not installed", "install it, and put its `initdb` on the PATH")
+    settings = [f"--{name}={value}" for name, value in {**_SETTINGS, **given.options}.items()]
+    return replace(
+        given,
+        system=None,
+        init=[f"{folder}/initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--no-sync"],
+        start=[f"{folder}/postgres", "-D", "data", *settings],
+        config={"hba.conf": "host all all samenet trust\n"},
+        ready=given.ready or [f"{folder}/pg_isready", "--host={ip}", "--port=5432", "--username=postgres"],
+    )
+
+
+@answered_by_caller
+def programs() -> Path | None:
+    """Return the folder of PostgreSQL's programs: that on the PATH, or else the newest of the distribution's."""
+    if found := shutil.which("initdb"):
+        return Path(found).resolve().parent
+    folders = [path.parent for pattern in _OFF_THE_PATH for path in Path("/").glob(pattern)]
+    return max(folders, key=lambda path: [*map(int, re.findall(r"\d+", str(path)))], default=None)

@@ -1,0 +1,272 @@
+"""The tables [services.NAME]: databases and other servers that the nodes share. Each has a machine, and no clients."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Final, cast
+
+from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.nodes import Node
+from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.described import postgres, templates
+from kingslayer.clusters.systems.described.description import Description, ServerTable, ServiceTable
+from kingslayer.clusters.systems.described.servers import ImageServers, Launch, ProgramServers, Servers, commands_of
+from kingslayer.clusters.systems.described.steps import step_of
+from kingslayer.clusters.systems.described.tables import require_known
+from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.clusters.systems.shared.server import LOG, ServerSystem, log_tail, write_files
+
+if TYPE_CHECKING:
+    from kingslayer.api.protocols import System
+    from kingslayer.clusters.backends.remote_node import RemoteNode
+    from kingslayer.clusters.systems.described.compose import ComposeServers
+
+BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
+POLL_S: Final = 0.1
+READY_S: Final = 5.0
+
+
+class Service(ABC):
+    """One service. Its methods take its machine, the values of its placeholders, and all machines of the cluster.
+
+    Attributes:
+        survives: the faults after which it still has its data.
+
+    Raises:
+        UsageError: its table is wrong.
+    """
+
+    def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
+        self._table, self._where = table, description.where(f"services.{name}")
+        self.survives: Sequence[str] = table.survives or ()
+        self._ready, self._migrate = (
+            None if raw is None else step_of(raw, description, f"{self._where} {key}")
+            for key, raw in (("ready", table.ready), ("migrate", table.migrate))
+        )
+        for key in ("env", "config"):
+            templates.check([*getattr(table, key).values()], description.placeholders, f"{self._where} {key}")
+
+    @abstractmethod
+    def install(self) -> Sequence[Path]:
+        """Return the files that its machine must be able to read."""
+
+    @abstractmethod
+    async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        """Start it with the data that it has."""
+
+    async def boot(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        """Start it on an empty machine, wait until it is ready, and migrate it.
+
+        Raises:
+            ClusterError: one of these fails.
+        """
+        await self._first_start(node, values, machines)
+        loop, limit_s = asyncio.get_running_loop(), self._table.timeout_s
+        end_s = loop.time() + limit_s
+        while why := await self.why_not_ready(node, values):
+            if await node.state() == "dead":
+                what = f"{self._where}: the service ended with exit code {(await node.ends())[-1].code}"
+                raise ClusterError(what, f"it must stay in the foreground; {await log_tail(node)}")
+            if loop.time() >= end_s:
+                raise ClusterError(f"{self._where}: not ready within {limit_s:g} s: {why}", await log_tail(node))
+            await asyncio.sleep(POLL_S)
+        if self._migrate is not None:
+            try:
+                async with asyncio.timeout(limit_s):
+                    await self._migrate(values)
+            except OSError as error:
+                what = f"{self._where} migrate: {str(error) or f'it did not finish within {limit_s:g} s'}"
+                raise ClusterError(what, "correct the step; it runs once, as soon as `ready` succeeds") from None
+
+    async def why_not_ready(self, node: Node, values: Values) -> str:
+        """Look once whether it serves. Return why it does not; empty if it does."""
+        try:
+            async with asyncio.timeout(READY_S):
+                await (self._ready(values) if self._ready else self._require_health(node))
+        except OSError as error:
+            return str(error) or "no answer"
+        return ""
+
+    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        await self.start(node, values, machines)
+
+    async def _require_health(self, node: Node) -> None:
+        """Raise OSError unless it serves. This stands in for a missing key `ready`."""
+        if await node.state() != "running":
+            raise OSError("it does not run")
+
+    def _with_env(self, launch: Launch, values: Values) -> Launch:
+        given = {name: templates.fill(str(text), values) for name, text in self._table.env.items()}
+        return launch._replace(env={**launch.env, **given})
+
+
+class CommandService(Service):
+    """A program of this host, or one in an image."""
+
+    def __init__(self, description: Description, name: str, table: ServiceTable, chosen: Values) -> None:
+        super().__init__(description, name, table)
+        self._chosen = chosen
+        self._descriptions = {}
+        for key in ("start", "init") if table.init else ("start",):
+            server = ServerTable(
+                start=getattr(table, key), image=table.image, files=table.files, config=table.config, ready=None
+            )
+            renamed = {"server": f"services.{name}", "start": key}
+            self._descriptions[key] = dataclasses.replace(description, server=server, renamed=renamed)
+            commands_of(self._descriptions[key])
+
+    @cached_property
+    def _servers(self) -> Mapping[str, Servers]:
+        return {
+            key: ImageServers(each, self._chosen)
+            if self._table.image
+            else ProgramServers(each, self._chosen, is_installed=True)
+            for key, each in self._descriptions.items()
+        }
+
+    def install(self) -> Sequence[Path]:
+        return [path for servers in self._servers.values() for path in servers.paths]
+
+    async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        await _start(node, self._with_env(self._servers["start"].launch(values, machines), values), self._where)
+
+    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        if config := self._table.config:
+            await write_files(node, {name: templates.fill(text, values) for name, text in config.items()})
+        if init := self._servers.get("init"):
+            launch = self._with_env(init.launch(values, machines), values)
+            await run_to_end(node, launch, f"{self._where} init", self._table.timeout_s)
+        await self.start(node, values, machines)
+
+
+class BuiltInService(Service):
+    """One node of a system that comes with kingslayer."""
+
+    def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
+        super().__init__(description, name, table)
+        system, _, version = (table.system or "").partition(":")
+        kind = resolve_name(SYSTEMS[system])
+        for option in table.options:
+            require_known(option, kind.options, f"{self._where} options: {system} has no option {option!r}")
+        durable = {"fsync": "on"} if self.survives and "on" in kind.options.get("fsync", ()) else {}
+        try:
+            self._wanted: ServerSystem = kind(version, durable | {key: str(it) for key, it in table.options.items()})
+        except UsageError as error:
+            raise UsageError(f"{self._where}: {error.message}", error.hint) from None
+
+    @cached_property
+    def _system(self) -> ServerSystem:
+        return self._wanted.obtainable()
+
+    def install(self) -> Sequence[Path]:
+        return self._system.installed.paths
+
+    async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        await self._system.start(node)
+
+    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        await cast("System", self._system).boot([node])
+
+    async def _require_health(self, node: Node) -> None:
+        if not await self._system.ready(node):
+            raise OSError("no answer")
+
+
+class ComposeService(Service):
+    """A service of the compose file."""
+
+    def __init__(self, description: Description, name: str, servers: Callable[[], ComposeServers]) -> None:
+        super().__init__(description, name, description.services.get(name, ServiceTable()))
+        self._name, self._servers = name, servers
+
+    def install(self) -> Sequence[Path]:
+        return self._servers().paths
+
+    async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        await _start(node, self._with_env(self._servers().launch(values, machines), values), self._where)
+
+    async def _require_health(self, node: Node) -> None:
+        if check := self._servers().health_check(self._name):
+            try:
+                code, output = await cast("RemoteNode", node).run_in_image(check, timeout_s=READY_S)
+            except ClusterError as error:
+                code, output = 1, error.message
+            if code:
+                raise OSError(f"its health check fails: {output.strip() or f'exit code {code}'}")
+        elif await node.state() == "dead" and [end.code for end in await node.ends()] != [0]:  # 0: it was a one-shot
+            raise OSError("it does not run")
+
+
+def services_in(description: Description, chosen: Values) -> dict[str, Service]:
+    """Return the services that the description starts itself. It checks the tables of the compose file's, too.
+
+    Raises:
+        UsageError: a table is wrong.
+    """
+    found: dict[str, Service] = {}
+    for name, table in description.services.items():
+        where = description.where(f"services.{name}")
+        _check(table, where, has_compose=description.server.compose is not None)
+        if table.system == postgres.NAME:
+            found[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen)
+            found[name].survives = postgres.SURVIVES if table.survives is None else table.survives
+        elif table.system:
+            found[name] = BuiltInService(description, name, table)
+        elif not table.is_of_compose:
+            found[name] = CommandService(description, name, table, chosen)
+    return found
+
+
+def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
+    if table.system is not None:
+        system, _, version = table.system.partition(":")
+        require_known(system, BUILT_IN, f"{where} system: {system!r} cannot be a service")
+        if system == postgres.NAME and table.system != system:
+            raise UsageError(f"{where} system: the installed PostgreSQL is used", f"remove `:{version}`")
+        kind, idle = "a built-in system", ["start", "image", "init", "files", "config", "env"]
+    elif not table.is_of_compose:
+        if table.ready is None:
+            raise UsageError(f"{where} lacks the key `ready`", "add its port, as in ready = 5432, or a command")
+        kind, idle = "a command or an image", ["options"]
+    elif has_compose:
+        kind, idle = "a service of the compose file", ["init", "files", "config", "options"]
+    else:
+        raise UsageError(f"{where} needs one of the keys `system`, `start` or `image`", 'add system = "postgres"')
+    for key in (each for each in idle if getattr(table, each)):
+        raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
+
+
+async def run_to_end(node: Node, launch: Launch, where: str, limit_s: float) -> None:
+    """Run a program in the place of a node's server until it succeeds: once, unless it `restarts`.
+
+    Raises:
+        ClusterError: it fails, or takes too long.
+    """
+    why = f"it did not finish within {limit_s:g} s"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(limit_s):
+            while True:
+                await _start(node, launch, where)
+                while await node.state() != "dead":
+                    await asyncio.sleep(POLL_S)
+                if not (code := (await node.ends())[-1].code):
+                    return
+                why = f"it failed with exit code {code}"
+                if not launch.restarts:
+                    break
+    raise ClusterError(f"{where}: {why}", await log_tail(node))
+
+
+async def _start(node: Node, launch: Launch, where: str) -> None:
+    try:
+        await node.start(launch.argv, env=launch.env, log=LOG, root=launch.root)
+    except ClusterError as error:
+        hint = error.hint or "only --backend netns has the programs of this host; elsewhere, use an `image`"
+        raise ClusterError(f"{where} cannot start: {error.message}", hint) from None

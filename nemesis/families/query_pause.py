@@ -1,0 +1,87 @@
+"""Query pause: a node is paused between two queries to a service. The second one arrives only after the pause."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from random import Random
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from kingslayer.api.capabilities import HasServices
+from kingslayer.api.errors import Definite
+from kingslayer.api.protocols import Cluster
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import every, log_sizes, signal_servers, wait_states
+from kingslayer.nemesis.services import addresses, await_hit, counts, disarm, revive
+from kingslayer.nemesis.targets import TargetParams, pick_nodes
+from kingslayer.platforms.signals import SIGCONT
+
+SHARE: Final = 0.4
+"""Of the queries that continue a request, this share is caught. So the pause also lands late in a long request."""
+PATIENCE_S: Final = 1.0
+"""If no request has a second query for this long, any query is caught."""
+
+
+class QueryPauseParams(TargetParams, frozen=True):
+    """Parameters of a pause.
+
+    Attributes:
+        least_s: the pause lasts at least this long, however late it begins. Times to live are at most 2 s.
+        within_s: how long to wait for a query. A schedule sets it to the length of the step.
+    """
+
+    least_s: Annotated[float, msgspec.Meta(ge=0, le=5)] = 2.5
+    within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+
+
+def choose(random: Random, nodes: Sequence[str]) -> QueryPauseParams:
+    """Choose the node to pause."""
+    return QueryPauseParams(*pick_nodes(random, nodes, "one"))
+
+
+class QueryPause:
+    """Servers that are stopped until the heal, each from the moment at which it sends a query."""
+
+    def __init__(self, cluster: Cluster, params: QueryPauseParams) -> None:
+        self._cluster, self._params, self._hit = cluster, params, params.nodes
+        self._end_s = 0.0
+
+    async def inject(self) -> dict[str, Any]:
+        cluster, params = self._cluster, self._params
+        logs, patience_s = await log_sizes(cluster, self._hit), min(PATIENCE_S, params.within_s / 2)
+        arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._hit)
+        await every(arming, "could not intercept the queries")
+        if not await await_hit(cluster, self._hit, params.within_s):
+            await signal_servers(cluster.nodes, self._hit, SIGCONT)
+            raise Definite(f"no query to a service came within {params.within_s:g} s")
+        self._end_s = asyncio.get_running_loop().time() + params.least_s
+        return {"nodes": list(self._hit), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
+
+    async def verify(self) -> dict[str, Any]:
+        """A server with a short timeout may have ended over its held query before the pause."""
+        caught = [name for name, each in (await counts(self._cluster, self._hit)).items() if each["hits"]]
+        what = "the servers were not paused at their queries"
+        states = await wait_states(self._cluster.nodes, caught, {"paused", "dead"}, what)
+        return {"states": states, "counted": await counts(self._cluster, self._hit)}
+
+    async def heal(self) -> dict[str, Any]:
+        await asyncio.sleep(self._end_s - asyncio.get_running_loop().time())
+        await disarm(self._cluster, self._hit)
+        await signal_servers(self._cluster.nodes, self._hit, SIGCONT)
+        return await revive(self._cluster, self._hit)
+
+
+FAMILY = Family(
+    name="query-pause",
+    summary="pauses a node between two queries to a shared service, for longer than a time to live",
+    params=QueryPauseParams,
+    choose=choose,
+    build=QueryPause,
+    effects=(Effect.RESTARTS, Effect.PAUSES, Effect.LOSES_SERVICE),
+    holds=("servers",),
+    needs=HasServices,
+    uses=("queries",),
+)

@@ -1,0 +1,72 @@
+"""Query reset: a service has carried out a query, such as a commit, and the node gets a TCP reset for an answer."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Annotated, Any
+
+import msgspec
+
+from kingslayer.api.capabilities import HasServices
+from kingslayer.api.errors import Definite
+from kingslayer.api.protocols import Cluster
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import every, log_sizes
+from kingslayer.nemesis.services import addresses, await_hit, counts, disarm, is_hit, revive
+from kingslayer.nemesis.targets import TargetParams, pick_nodes
+
+
+class QueryResetParams(TargetParams, frozen=True):
+    """Parameters of lost answers.
+
+    Attributes:
+        share: of the answers that are lost. With a large one, a retry rarely gets through.
+        within_s: how long to wait for the first lost answer. A schedule sets it to the length of the step.
+    """
+
+    share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15
+    within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+
+
+def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:
+    """Choose one node or all."""
+    return QueryResetParams(*pick_nodes(random, nodes, random.choice(("one", "all"))))
+
+
+class QueryReset:
+    """Answers that are lost until the heal. The fault has begun when the first one is."""
+
+    def __init__(self, cluster: Cluster, params: QueryResetParams) -> None:
+        self._cluster, self._params, self._hit = cluster, params, params.nodes
+
+    async def inject(self) -> dict[str, Any]:
+        cluster, params = self._cluster, self._params
+        logs = await log_sizes(cluster, self._hit)
+        arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._hit)
+        await every(arming, "could not intercept the queries")
+        await await_hit(cluster, self._hit, params.within_s)
+        if not await is_hit(cluster, self._hit):  # an answer that was lost at the last moment counts
+            raise Definite(f"too few answers of a service came within {params.within_s:g} s to lose one")
+        return {"nodes": list(self._hit), "effects": [Effect.LOSES_SERVICE]} | logs
+
+    async def verify(self) -> dict[str, Any]:
+        return {"counted": await counts(self._cluster, self._hit)}
+
+    async def heal(self) -> dict[str, Any]:
+        await disarm(self._cluster, self._hit)
+        return await self.verify() | await revive(self._cluster, self._hit)
+
+
+FAMILY = Family(
+    name="query-reset",
+    summary="loses answers of a shared service after it has done the work, and resets the connection",
+    params=QueryResetParams,
+    choose=choose,
+    build=QueryReset,
+    effects=(Effect.RESTARTS, Effect.LOSES_SERVICE),
+    holds=("servers",),
+    needs=HasServices,
+    uses=("queries",),
+)

@@ -1,0 +1,63 @@
+"""Service cut: some nodes cannot reach the services. Clients and the other nodes still reach these nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any
+
+from kingslayer.api.capabilities import HasServices
+from kingslayer.api.protocols import Cluster
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis.families.partition import measure_links
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.measure import every, log_sizes
+from kingslayer.nemesis.services import revive
+from kingslayer.nemesis.targets import TargetParams, pick_nodes
+
+
+class ServiceCutParams(TargetParams, frozen=True):
+    """Parameters of a cut: the nodes that lose the services."""
+
+
+def choose(random: Random, nodes: Sequence[str]) -> ServiceCutParams:
+    """Choose the node to cut off."""
+    return ServiceCutParams(*pick_nodes(random, nodes, "one"))
+
+
+class ServiceCut:
+    """Links that are cut in both directions until the heal. Test packets measure all links."""
+
+    def __init__(self, cluster: Cluster, params: ServiceCutParams) -> None:
+        self._cluster, self._hit = cluster, params.nodes
+        self._machines = {**cluster.nodes, **cluster.services}
+        self._cut = dict.fromkeys(self._hit, frozenset(cluster.services))
+        self._cut |= dict.fromkeys(cluster.services, frozenset(self._hit))
+
+    async def inject(self) -> dict[str, Any]:
+        logs, machines = await log_sizes(self._cluster, self._hit), self._machines
+        cuts = (machines[name].links.cut([machines[each].ip for each in others]) for name, others in self._cut.items())
+        await every(cuts, "could not cut the links to the services")
+        return {"nodes": list(self._hit), "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]} | logs
+
+    async def verify(self) -> dict[str, Any]:
+        return await measure_links(self._machines, self._cut, "the links to the services are not cut")
+
+    async def heal(self) -> dict[str, Any]:
+        await every((self._machines[name].links.cut([]) for name in self._cut), "could not open the links")
+        links = await measure_links(self._machines, {}, "the links to the services are not healed")
+        return links | await revive(self._cluster, self._hit)
+
+
+FAMILY = Family(
+    name="service-cut",
+    summary="cuts a node off from its database and the other shared services",
+    params=ServiceCutParams,
+    choose=choose,
+    build=ServiceCut,
+    effects=(Effect.RESTARTS, Effect.CUTS_LINKS, Effect.LOSES_SERVICE),
+    holds=("links", "servers"),
+    cluster_wide=True,
+    needs=HasServices,
+    uses=("links", "probes"),
+)

@@ -1,0 +1,67 @@
+"""What the faults between nodes and their shared services have in common.
+
+A replica may exit when it loses its database, and expect a supervisor to start it again. These faults do that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import Any, Final
+
+from kingslayer.api.errors import FaultError
+from kingslayer.api.protocols import Cluster
+from kingslayer.nemesis.measure import PAUSE_S, restart_dead
+
+STABLE_S: Final = 0.5
+"""A replica may notice a broken connection only at its next query, so it is watched for this long after a heal."""
+STARTS_MAX: Final = 5
+
+
+def addresses(cluster: Cluster) -> list[str]:
+    """Return the addresses of all services."""
+    return [service.ip for service in cluster.services.values()]
+
+
+async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
+    """Start the servers that have ended, until none ends any more. Return evidence as `restart_dead` does."""
+    restarted: set[str] = set()
+    for _ in range(STARTS_MAX):
+        await asyncio.sleep(STABLE_S)
+        evidence = await restart_dead(cluster, names)
+        if not evidence["restarted"]:
+            break
+        restarted.update(evidence["restarted"])
+    return evidence | {"restarted": sorted(restarted)}
+
+
+async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str, int]]:
+    """Return what the part `queries` has counted, by node."""
+    return {name: dict(await cluster.nodes[name].queries.counts()) for name in names}
+
+
+async def is_hit(cluster: Cluster, names: Collection[str]) -> bool:
+    """Return whether a query of one of these nodes was hit since they were armed."""
+    return any(each["hits"] for each in (await counts(cluster, names)).values())
+
+
+async def await_hit(cluster: Cluster, names: Collection[str], within_s: float) -> bool:
+    """Wait until a query of one of these armed nodes is hit. If none is in time, disarm them and return False."""
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + within_s
+    while not await is_hit(cluster, names):
+        if loop.time() >= end_s:
+            await disarm(cluster, names)
+            return False
+        await asyncio.sleep(PAUSE_S)
+    return True
+
+
+async def disarm(cluster: Cluster, names: Collection[str]) -> None:
+    """Let all queries and answers pass again.
+
+    Raises:
+        FaultError: a node keeps its rules.
+    """
+    if any(await asyncio.gather(*(cluster.nodes[name].queries.disarm() for name in names))):
+        raise FaultError("a node still intercepts queries after the heal", "look at its rules with iptables -S")
