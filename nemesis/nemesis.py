@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -18,7 +18,7 @@ from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import FaultLost
-from kingslayer.nemesis.schedule.moments import Moment, MomentWatcher
+from kingslayer.nemesis.schedule.moments import UNSEEN, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
 from kingslayer.options.config import Schedule, When
@@ -36,6 +36,16 @@ class _Active:
     since_s: float
     effects: Collection[Effect]
     verified: bool = False
+
+
+class Fallback(Protocol):
+    """Decides what an episode does if the cluster does not tell what its faults depend on."""
+
+    def leader(self, episode: int) -> str | None:
+        """Return the node that takes the place of an unknown leader; None for the first node."""
+
+    def does_without(self, when: When) -> bool:
+        """Return whether a fault comes although its moment has not. The last rank is then the moment's node."""
 
 
 class Nemesis:
@@ -57,7 +67,9 @@ class Nemesis:
         nodes: NodeGroup[BasicNode],
         watcher: MomentWatcher | None = None,
         roles: Mapping[Role, NodeGroup[BasicNode]] = {},
+        fallback: Fallback | None = None,
     ) -> None:
+        self._fallback = fallback
         self.longest_s, self.has_begun = 0.0, False
         self._nodes, self._roles = nodes, roles
         self.log_sizes: list[tuple[str, int]] = []
@@ -145,13 +157,16 @@ class Nemesis:
             raise InternalError(
                 "a fault waits for a cluster event, but the nemesis was created without an event watcher"
             )
-        await self._ranks_in(value.get("episode", 0))
+        ranks = await self._ranks_in(value.get("episode", 0))
         within_s = value["within_s"]
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})
         try:
             async with asyncio.timeout(within_s):
                 moment = await self._watcher.wait(when)
         except TimeoutError:
+            if ranks and self._fallback and self._fallback.does_without(when):
+                self._moments[number] = Moment([*ranks.values()][-1], {UNSEEN: when.moment}, math.nan)
+                return value | {UNSEEN: when.moment}
             raise Definite(
                 f"the moment did not come within {within_s:g} s: {when.moment} {when.pattern}".rstrip()
             ) from None
@@ -204,6 +219,8 @@ class Nemesis:
         async with self._ranking:
             if episode not in self._ranks:
                 leader, names = await self._nodes.leader(), list(self._nodes.nodes)
+                if leader is None and self._fallback:
+                    leader = self._fallback.leader(episode)
                 self._ranks[episode] = dict(zip(names, sorted(names, key=lambda name: name != leader), strict=True))
         return self._ranks[episode]
 

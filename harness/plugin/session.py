@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import logging
 import os
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -149,9 +150,13 @@ class ClusterSession:
             if not concerns(scenario, system):
                 continue
             if why := why_unfit(scenario, system, self.config.nodes, fitting, self._impossible):
-                found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"the scenario does not fit: {why}")))
+                found.append(
+                    pytest.param("", name, id=name, marks=pytest.mark.skip(f"the scenario does not fit: {why}"))
+                )
             else:
-                found += [pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, system, fitting)]
+                found += [
+                    pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, system, fitting)
+                ]
         return found
 
     def runner(self, item: pytest.Item) -> RunWorkload:
@@ -191,6 +196,8 @@ class ClusterSession:
         terminalreporter.section("consistency")
         for run in runs:
             terminalreporter.write_line(run.line(), **{_COLOURS.get(run.verdict, "yellow"): True})
+        for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
+            terminalreporter.write_line(visible(f"NOTE     in {amount(count, 'run')}, {doubt}"), yellow=True)
         for why, names in unplayed.items():
             terminalreporter.write_line(visible(f"SKIPPED  {', '.join(names)}: {why}"), yellow=True)
 

@@ -11,6 +11,7 @@ import msgspec
 from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
+from kingslayer.harness.subjects.cluster.scenario import SITUATION
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.text import explain, name_of
 from kingslayer.text.printable import visible
@@ -36,6 +37,7 @@ class RunProperties(NamedTuple):
     faults_verified: str = "0/0"
     store: str = ""
     injected: str = ""
+    doubt: str = ""
 
     def as_pairs(self) -> list[tuple[str, object]]:
         """Return the properties in the form of `item.user_properties`."""
@@ -77,6 +79,7 @@ def describe(test: str, config: RunConfig, seconds: float, result: Result | None
         faults_verified=f"{sum(fault.verified for fault in faults)}/{len(faults)}",
         store=str(result.folder.path),
         injected=",".join(sorted({fault.kind for fault in faults})),
+        doubt=next((check.why for check in result.summary.checks if check.name == SITUATION), ""),
     )
 
 

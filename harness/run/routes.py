@@ -10,7 +10,7 @@ every node. This needs no NotLeader.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -41,6 +41,7 @@ class Routes:
         is_disturbed: the first fault has begun.
         reads: by node. "Not the leader" is an answer, too.
         answering: the nodes that have answered any call in the last phase.
+        on_answer: gets the node and the `f` of each success with True, and of each NotLeader with False.
     """
 
     nodes: Sequence[str]
@@ -49,6 +50,7 @@ class Routes:
     is_disturbed: bool = False
     reads: defaultdict[str, Reads] = field(default_factory=lambda: defaultdict(Reads))
     answering: set[str] = field(default_factory=set)
+    on_answer: Callable[[str, str, bool], None] | None = None
 
     def note(self, node: str, call: Call, *, answered: bool) -> None:
         """Note whether a node has answered a call."""
@@ -114,6 +116,8 @@ class Route:
     def succeeded(self, call: Call) -> None:
         """Note a success."""
         self._routes.note(self.node, call, answered=True)
+        if self._routes.on_answer:
+            self._routes.on_answer(self.node, call.f, True)
         self._troubles = 0
         self._followers.clear()
         if self._failing:
@@ -134,6 +138,8 @@ class Route:
         named = None
         if isinstance(reason, NotLeader):
             routes.only_leader_serves, named = True, reason.leader
+            if routes.on_answer:
+                routes.on_answer(before, call.f, False)
         if failed_late := self._failed_late(call, began_ns):
             routes.only_leader_serves = True
             self._move(named, failed_late)

@@ -40,6 +40,7 @@ class Facts(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     nodes_min: Annotated[int, msgspec.Meta(ge=1)] = NODES_FOR_FAILOVER
     services: bool = False
     consensus: bool = False
+    optional_line: bool = False
 
     def seeing(self) -> list[str]:
         """Return all workloads that can detect the mistake, best first."""
@@ -59,6 +60,12 @@ class Scenario(
 
     facts: Facts
     faults: Annotated[list[ScenarioFault], msgspec.Meta(min_length=1)]
+
+    def aims_at_leader(self) -> bool:
+        """Return whether it matters which node leads. Replicas over a service are all alike."""
+        named = [each.params.get(key) for each in self.faults for key in ("nodes", "order")]
+        has_role = any(role in ("old-leader", "old-side") for each in named if isinstance(each, list) for role in each)
+        return bool(self.facts.new_leaders) or (has_role and not self.facts.services)
 
     def families(self) -> list[str]:
         """Return the families of its faults, each once."""

@@ -40,7 +40,7 @@ class Gates:
     Attributes:
         closed: these may not begin yet. The run removes them.
         ahead: these have a gate, closed or open, and have not begun.
-        over: these are healed, or were not injected.
+        over: these are healed, or were not injected. The run adds those that it no longer needs.
         delay_s: how much later than planned the faults now come.
     """
 
@@ -60,6 +60,11 @@ class Gates:
                 closed.add(step.fault)
             quiet_s, episode = max(quiet_s, step.stop_s), max(episode, step.episode)
         return cls(closed, {*closed})
+
+    def cancel(self, last: Sequence[Step]) -> None:
+        """Leave out the last faults of the schedule. All earlier ones are over, and the gate of these stays closed."""
+        self.over.update(step.fault for step in last)
+        self.ahead -= self.over
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +167,7 @@ class _Source(Source):
     def next(self, context: Context) -> Call | Wait | None:
         if self._start_ns < 0:
             self._start_ns = context.time_ns
-        if all(fault.state == "done" for fault in self._faults):
+        if all(fault.state == "done" or fault.step.fault in self._gates.over for fault in self._faults):
             return None
         fault = min(self._faults, key=_FaultProgress.due_s)
         due_s = fault.due_s()

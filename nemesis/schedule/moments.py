@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeStatus
-from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import Node
+from kingslayer.nemesis.schedule.log_tail import LogTail
 from kingslayer.options.config import When
 
 BECAME_LEADER: Final = "became leader"
@@ -31,6 +31,9 @@ MOMENTS: Final[Mapping[str, str]] = {
     LOG_LINE: "a new line in a node's log matches `pattern`",
     SETTLED: "every node has answered since the wait began, and one is the leader",
 }
+
+UNSEEN: Final = "unseen"
+"""In the `moment` of a fault that came without its moment, this field names the moment."""
 
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
@@ -98,6 +101,12 @@ class MomentWatcher:
                 said = {"role": status.role, "term": status.term, "leader": status.leader}
                 found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
 
+    def elected(self, node: str) -> None:
+        """Take the guess that a node without a status has become the leader."""
+        for found, moment in self._waiting.items():
+            if moment == BECAME_LEADER and not found.done():
+                found.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
+
     def is_settled(self) -> bool:
         """Say whether every node that has ever answered still does, and one leads if any ever did."""
         since_s = asyncio.get_running_loop().time() - RECENT_S
@@ -142,16 +151,9 @@ class MomentWatcher:
     async def _follow(self, name: str, log: str, pattern: re.Pattern[str]) -> Moment:
         """Read the new lines of a log until one matches."""
         node, loop = self._nodes[name], asyncio.get_running_loop()
-        at, half_line = await node.size(log), b""
+        tail = LogTail(node, log, await node.size(log))
         while True:
             await asyncio.sleep(FAST_POLL_S)
-            try:
-                data = await node.read(log, offset=at)
-            except HarnessError:  # the node may answer again later
-                continue
-            at += len(data)
-            *lines, half_line = (half_line + data).split(b"\n")
-            for line in lines:
-                text = line.decode(errors="replace")
+            for text in (await tail.read()).split("\n")[:-1]:
                 if pattern.search(text):
                     return Moment(name, {"log": log, "line": text[:LINE_CHARS_MAX]}, loop.time())

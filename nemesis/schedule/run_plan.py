@@ -13,13 +13,14 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ImpossibleFault, UsageError
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
+from kingslayer.api.system_info import info_of
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, plan_scenario
 from kingslayer.nemesis.schedule import file, language
-from kingslayer.nemesis.schedule.moments import LOG_LINE
+from kingslayer.nemesis.schedule.moments import BECAME_LEADER, LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.targets import placed
 from kingslayer.options.config import RunConfig, Schedule, Step
@@ -222,7 +223,8 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
         UsageError: one is not possible; the message says which and why.
     """
     for step in schedule.steps:
-        if step.when and step.when.moment != LOG_LINE and not isinstance(system, HasStatus):
+        seen = (LOG_LINE, BECAME_LEADER) if step.episode or info_of(system).leader_lines else (LOG_LINE,)
+        if step.when and step.when.moment not in seen and not isinstance(system, HasStatus):
             message = (
                 f"a fault cannot wait for the event {step.when.moment!r}, "
                 f"because the nodes of {system.name} do not report their roles"

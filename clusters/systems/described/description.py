@@ -51,6 +51,7 @@ class ServerTable(msgspec.Struct, kw_only=True):
     timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 30.0
     log_patterns: dict[Annotated[str, msgspec.Meta(min_length=1)], str] = {}
     log_excuses: list[str] = []
+    leader_lines: list[str] = []
     stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
 
 
@@ -245,6 +246,7 @@ def read_description(file: str) -> Description:
     templates.check(found.server.peer, (*OF_ONE_NODE, "version", *found.options), found.where("server", "peer"))
     _check_patterns(found.server.log_patterns.values(), found.where("server", "log_patterns"))
     _check_patterns(found.server.log_excuses, found.where("server", "log_excuses"))
+    _check_patterns(found.server.leader_lines, found.where("server", "leader_lines"))
     return found
 
 
@@ -279,6 +281,7 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
         detects_damage=top.detects_damage,
         not_in_all=top.not_in_all,
         log_excuses=server.log_excuses,
+        leader_lines=server.leader_lines,
         stops_by_design=server.stops_by_design,
         is_described=True,
     )

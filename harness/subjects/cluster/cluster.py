@@ -76,6 +76,7 @@ class Cluster:
         services: the machines of the services that the nodes share, by name. They are not among `nodes`.
         outage: says which service has ended by itself since the boot, if one has. Servers may then stop, too.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
+        guessed_leader: of nodes without a status; see leader_guess.py.
         mistakes: the answers of `why_silent` that come from a mistake in the system's `ready`.
     """
 
@@ -91,6 +92,7 @@ class Cluster:
         self.relays: Mapping[str, RelayLink] = {}
         self.parts: Collection[str] = ()
         self.only_leader_is_ready = False
+        self.guessed_leader: str | None = None
         self.mistakes: set[str] = set()
         self._hosts = Hosts()
         self._first_digests: dict[str, NodeDigest] = {}
@@ -138,6 +140,7 @@ class Cluster:
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
         self._first_digests, self.only_leader_is_ready = {}, False
+        self.guessed_leader = None
         self.outage = ""
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes
@@ -371,7 +374,7 @@ class Cluster:
     async def leader(self) -> str | None:
         """Return the leader that most nodes name in the newest term; None if no node names one."""
         if not self.has_status:
-            return None
+            return self.guessed_leader
         return leader_in(await asyncio.gather(*map(self.status, self.names), return_exceptions=True))
 
     async def why_silent(self, name: str) -> str:

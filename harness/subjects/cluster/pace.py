@@ -90,8 +90,15 @@ class Pace:
         drive.set_load(self.config.concurrency, timeout_s)
         return timeout_s
 
-    async def lead(self, drive: Drive, fitted: Callable[[RunConfig], None]) -> None:
-        """Open the gate of each fault when its time has come. `fitted` gets the configuration after the baseline."""
+    async def lead(
+        self, drive: Drive, fitted: Callable[[RunConfig], None], shortened: Callable[[int], float | None]
+    ) -> None:
+        """Open the gate of each fault when its time has come.
+
+        Args:
+            fitted: gets the configuration after the baseline.
+            shortened: gets the number of faults that are over. If those are enough, it returns a new time limit.
+        """
         begin_s = self._now_s()
         drive.observe(self._meter.note)
         if not recovery.is_virtual(self.config):
@@ -100,6 +107,11 @@ class Pace:
         for at, step in enumerate(self._steps):
             if step.fault in self.gates.closed:
                 await (self._recover(self._steps[:at]) if at else self._baseline())
+                if limit_s := shortened(at):
+                    self.config = msgspec.structs.replace(self.config, time_limit_s=limit_s)
+                    self.gates.cancel(self._steps[at:])
+                    self._steps = self._steps[:at]
+                    break
                 await self._guard(begin_s + step.start_s + self.gates.delay_s)
                 self.gates.closed.remove(step.fault)
         if self._steps and self._waits_at_end and all(step.stop_s <= self.config.time_limit_s for step in self._steps):

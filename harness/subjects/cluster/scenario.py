@@ -4,28 +4,30 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
 
+from kingslayer.api.capabilities import services_of
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.leader_guess import LeaderGuess
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import History
-from kingslayer.history.op import STATUS
+from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.op import GUESS, STATUS, TURN
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Facts, Scenario, scenario_in
-from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S
-from kingslayer.nemesis.schedule.moments import FAST_POLL_S
+from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
+from kingslayer.nemesis.schedule.moments import FAST_POLL_S, UNSEEN
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 
@@ -38,6 +40,12 @@ OP_TIMEOUT_S_MIN: Final = 0.25
 SEEN_WITHIN_NS: Final = 300_000_000
 """A leader shows only in the next status that is asked for."""
 PATIENCE_S: Final = 30.0
+SITUATION: Final = "scenario's situation"
+"""The name of the gap in a verdict whose scenario had all its faults, but could not see what they caused."""
+IN_TURN: Final = (
+    "nothing tells which node leads, so the faults took each node in turn; "
+    "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
+)
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """A system with one of these workloads is a general store."""
 
@@ -64,11 +72,7 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
 
 def concerns(scenario: Scenario, system: System) -> bool:
     """Return whether the system has the parts that a scenario is about. If not, the suite does not even list it."""
-    return not scenario.facts.services or _has_services(system)
-
-
-def _has_services(system: System) -> bool:
-    return bool(getattr(system, "services", ()))
+    return not scenario.facts.services or bool(services_of(system))
 
 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
@@ -77,11 +81,6 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
         return "it needs a service that the nodes share, such as a database"
     if nodes < scenario.facts.nodes_min:
         return f"it needs at least {scenario.facts.nodes_min} nodes"
-    if scenario.facts.new_leaders and nodes >= NODES_FOR_FAILOVER and not isinstance(system, HasStatus):
-        return (
-            "it needs to know which node is the leader; add [status] to the system's TOML file, or "
-            "implement HasStatus in Python"
-        )
     return next(
         (f"it needs the fault `{name}`: {impossible[name]}" for name in scenario.families() if name in impossible), ""
     )
@@ -100,7 +99,7 @@ def why_unfit(
         impossible: the reason for each family of faults that cannot come.
     """
     info, facts = info_of(system), scenario.facts
-    if facts.consensus and _has_services(system) and not isinstance(system, HasStatus):
+    if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
@@ -117,7 +116,7 @@ def why_unfit(
     return "; and ".join(filter(None, reasons))
 
 
-async def measure_failover(cluster: Cluster) -> float | None:
+async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -> float | None:
     """Pause the leader until another node leads, and return how long that took. None if no other node takes over.
 
     It is done before the first operation, so the history has no trace of it.
@@ -130,7 +129,7 @@ async def measure_failover(cluster: Cluster) -> float | None:
         await pause.inject()
         start_s = loop.time()
         async with asyncio.timeout(info_of(cluster.system).failover_s * MARGIN or PATIENCE_S):
-            await _until_one_leads(cluster, [name for name in cluster.names if name != leader])
+            await _until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
         return loop.time() - start_s
     except TimeoutError:
         return None
@@ -138,17 +137,24 @@ async def measure_failover(cluster: Cluster) -> float | None:
         await pause.heal()
 
 
-async def _until_one_leads(cluster: Cluster, names: Collection[str]) -> None:
+async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: LeaderGuess | None) -> None:
     while True:
-        answers = await asyncio.gather(*map(cluster.status, names), return_exceptions=True)
-        if any(getattr(each, "role", "") == "leader" for each in answers):
+        if guess:
+            await guess.read_logs()
+            leads = cluster.guessed_leader in names
+        else:
+            answers = await asyncio.gather(*map(cluster.status, names), return_exceptions=True)
+            leads = any(getattr(each, "role", "") == "leader" for each in answers)
+        if leads:
             return
         await asyncio.sleep(FAST_POLL_S)
 
 
-async def timed(config: RunConfig, facts: Facts, cluster: Cluster) -> tuple[RunConfig, Schedule, float]:
+async def timed(
+    config: RunConfig, facts: Facts, cluster: Cluster, guess: LeaderGuess | None = None
+) -> tuple[RunConfig, Schedule, float]:
     """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds."""
-    measured_s = None if facts.services else await measure_failover(cluster)
+    measured_s = None if facts.services else await measure_failover(cluster, guess)
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
     failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
     schedule = plan_run(config, failover_s=failover_s)
@@ -159,11 +165,20 @@ async def timed(config: RunConfig, facts: Facts, cluster: Cluster) -> tuple[RunC
     return replace(config, time_limit_s=max(config.time_limit_s, end_s)), schedule, failover_s
 
 
+def for_each_node(config: RunConfig, schedule: Schedule, facts: Facts, failover_s: float) -> tuple[RunConfig, Schedule]:
+    """Return what `timed` has returned, but with at least as many episodes as there are nodes."""
+    first_s = max(step.stop_s for step in schedule.steps if step.episode == 1)
+    end_s = first_s + (config.nodes - 1) * (first_s - LEAD_S + facts.rest * failover_s)
+    config = replace(config, time_limit_s=max(config.time_limit_s, round(end_s + 0.1, 1)))
+    return config, plan_run(config, failover_s=failover_s)
+
+
 @dataclass(frozen=True)
 class Reached:
     """Implements protocols.Checker: whether a run has played its scenario.
 
-    Detects: a run in which no episode had all of its faults and as many new leaders as the scenario names.
+    Detects: a run in which no episode had all of its faults and as many new leaders as the scenario names. If
+        the leader is unknown, each node must instead have stood in for it in an episode with all of its faults.
     Cannot detect: whether the events came in the very order in which a mistake of this server shows.
     Cost: one pass over the statuses.
     Why it is sound: it never accuses; it only withholds the verdict valid.
@@ -179,29 +194,50 @@ class Reached:
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
-        episodes, played = defaultdict(list), 0
-        windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
-        for step in self.schedule.steps:
-            episodes[step.episode].append(windows.get(step.fault))
-        elections = _elections(history)
+        complete, elections = self._complete(history), _elections(history)
         wanted = self.facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
-        for faults in episodes.values():
-            if len(came := [each for each in faults if each]) == len(faults):
-                start_ns, end_ns = min(each.inject_ns for each in came), max(each.end_ns or 0 for each in came)
-                if sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections) >= wanted:
-                    played += 1
-        if played:
-            return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=played)])
+        turns = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
+        aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
+        if seen := sum(all(UNSEEN not in fault.params.get("moment", ()) for fault in faults) for faults in aimed):
+            return self._valid(seen)
+        unconfirmed = f"it is not confirmed that {self.facts.reaches}"
+        if aimed:
+            return self._valid(len(aimed), f"the awaited log line did not come, so {unconfirmed}")
+        if len({*turns.values()}) == self.nodes:
+            return self._valid(len(turns), IN_TURN)
+        if turns and not self.facts.new_leaders:
+            return self._valid(len(turns), f"{IN_TURN}; only {len(turns)} of these episodes had all their faults")
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
 
+    def _valid(self, episodes: int, doubt: str = "") -> Verdict:
+        gaps = [checks.gap(SITUATION, doubt)] if doubt else []
+        return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes), *gaps])
+
+    def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
+        """Return the episodes in which each fault came, by number."""
+        windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
+        episodes = defaultdict(list)
+        for step in self.schedule.steps:
+            episodes[step.episode].append(step.fault)
+        return {
+            at: [windows[fault] for fault in faults] for at, faults in episodes.items() if windows.keys() >= {*faults}
+        }
+
+
+def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
+    start_ns, end_ns = min(each.inject_ns for each in faults), max(each.end_ns or 0 for each in faults)
+    return sum(start_ns <= at <= end_ns + SEEN_WITHIN_NS for at in elections)
+
 
 def _elections(history: History) -> list[int]:
-    """Return the times at which a node first said that it leads, and had not said so, or only in an earlier term."""
+    """Return the times at which a node was guessed to be a new leader, or first said that it leads a term."""
     last: dict[object, tuple[object, object]] = {}
     found = []
     for op in history.non_client_events:
-        if (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
+        if op.f == GUESS:
+            found.append(op.time)
+        elif (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
             now = op.value.get("role"), op.value.get("term")
             if now[0] == "leader" and last.get(op.process, now) != now:
                 found.append(op.time)

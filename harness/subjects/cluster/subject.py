@@ -24,6 +24,7 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster import aftermath, antithesis, data_folders, logs, node_checks, recovery
+from kingslayer.harness.subjects.cluster.aim import Aim
 from kingslayer.harness.subjects.cluster.alarms import Alarms
 from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.checked_facets import DescribedClient
@@ -31,7 +32,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.criteria import criteria
 from kingslayer.harness.subjects.cluster.features import features_of
 from kingslayer.harness.subjects.cluster.pace import Pace
-from kingslayer.harness.subjects.cluster.scenario import timed
+from kingslayer.harness.subjects.cluster.scenario import for_each_node, timed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, STATUS
@@ -66,6 +67,7 @@ class ClusterSubject(Subject):
     def __init__(self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule) -> None:
         self.config, self.schedule = config, schedule
         self._cluster, self._workload = cluster, workload
+        self._if_aimed: tuple[float, int] | None = None
 
     def name(self) -> str:
         """Return what the run tests. A user's system has a name of its own, which its file or class may lack."""
@@ -83,9 +85,11 @@ class ClusterSubject(Subject):
         )
         if self._features:
             self._workload = workloads.make(self.config.workload, self.config.options, self._features)
-        if played := scenario_in(self.config.nemesis):  # also with a stored schedule, so that a replay is exact
-            self.config, self.schedule, failover_s = await unless(run.stop, timed(self.config, played.facts, cluster))
-            run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
+        played = scenario_in(self.config.nemesis)
+        self._aim = Aim(run, cluster, played, self.schedule)
+        await self._aim.look()
+        if played:  # also with a stored schedule, so that a replay is exact
+            await self._time(run, played)
         elif self.schedule.steps and _is_dealt_calmly(self.config):
             self.schedule = replace(self.schedule, waits=True)
         if recovery.is_virtual(self.config):
@@ -93,7 +97,7 @@ class ClusterSubject(Subject):
         await check_servers(self.schedule, cluster)
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self._watcher = nemesis.MomentWatcher(cluster.nodes, system.logs)
-        self._faults = nemesis.Nemesis(cluster, self._watcher) if self.schedule.steps else None
+        self._faults = nemesis.Nemesis(cluster, self._watcher, fallback=self._aim) if self.schedule.steps else None
         if settings := system.drawn if isinstance(system, DrawsSettings) else {}:
             run.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in settings.items())}")
         versions = {"backend": cluster.backend.describe(), system.name: system.version}
@@ -116,6 +120,24 @@ class ClusterSubject(Subject):
             sizes = self._faults.log_sizes if self._faults else ()
             await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
             await run.briefly(antithesis.record(cluster, starts, run.folder, run.recorder))
+
+    async def _time(self, run: Run, played: Scenario) -> None:
+        """Plan a scenario in this cluster's failovers. While the leader is unknown, each node gets an episode."""
+        planned = timed(self.config, played.facts, self._cluster, self._aim.guess)
+        self.config, self.schedule, failover_s = await unless(run.stop, planned)
+        run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
+        if self._aim.is_blind and played.aims_at_leader() and not self.config.schedule:
+            self._if_aimed = self.config.time_limit_s, len(self.schedule.steps)
+            self.config, self.schedule = for_each_node(self.config, self.schedule, played.facts, failover_s)
+
+    def _shorten(self, run: Run, done: int) -> float | None:
+        """Drop the episodes that only an unknown leader needs, if they come next. Return the new time limit then."""
+        if self._if_aimed is None or self._if_aimed[1] != done or self._aim.has_taken_turns:
+            return None
+        self.config = replace(self.config, time_limit_s=self._if_aimed[0])
+        self.schedule = replace(self.schedule, steps=self.schedule.steps[:done])
+        run.update_record()
+        return self.config.time_limit_s
 
     def _expected(self, played: Scenario | None) -> Expected:
         return Expected(
@@ -196,7 +218,8 @@ class ClusterSubject(Subject):
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
                 await unless(run.stop, drive.connect())
-        return [self._pace.lead(drive, partial(self._keep_load, run))]
+        lead = self._pace.lead(drive, partial(self._keep_load, run), partial(self._shorten, run))
+        return [lead, *self._aim.jobs(drive.routes, self._watcher)]
 
     def _keep_load(self, run: Run, fitted: RunConfig) -> None:
         """Store the load that the baseline has chosen, so that the replay line has it."""

@@ -39,6 +39,7 @@ class SystemInfo:
         bug_facets: for each of these bugs, the facets through which it can show. By default all can.
         log_excuses: regular expressions for lines of its logs that look like alarms and are none. A server that ends
             with such a line has not crashed.
+        leader_lines: regular expressions for the log line of a new leader. Without a status, they aim faults.
         stops_by_design: whether a server may exit or abort by itself when it notices trouble; or the exit codes with
             which it may.
         clients_ask_all: whether each client sends its requests to all nodes.
@@ -66,6 +67,7 @@ class SystemInfo:
     has_programs: bool = True
     is_described: bool = False
     sparse_digests: bool = False
+    leader_lines: Sequence[str] = ()
     features: Mapping[str, Features] = field(default_factory=dict)
 
     def features_of(self, facet: str) -> Features:

@@ -12,7 +12,7 @@ from kingslayer.formats.records import Place
 from kingslayer.options.limits import cut
 
 GROUPS: Final = ("term", "leader", "node", "key")
-"""The groups of a pattern. Only `term` is required."""
+"""The groups of a pattern. Without `term`, the term is 0, which is enough to aim faults and proves nothing."""
 
 _WORDS: Final = ("became leader", "ed leader ", "lection won", "ntering ")  # each line of a library has one of them
 _ID: Final = r"[0-9a-f]{1,16}"
@@ -98,7 +98,7 @@ class LeaderLines:
     def _by_pattern(self, number: int, line: str) -> Elected | None:
         for pattern in self._patterns:
             if match := pattern.search(line):
-                term, leader, node, key = map(match.groupdict().get, GROUPS)
+                term, leader, node, key = map({"term": "0", **match.groupdict()}.get, GROUPS)
                 if not re.fullmatch(r"\s*[0-9]{1,30}\s*", term or ""):
                     reason = f"the pattern matched the term {cut(term or '')!r}, which is not a number"
                     raise Place(self._path, number).error(reason, r"write the group as (?P<term>\d+)")

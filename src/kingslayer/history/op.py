@@ -33,6 +33,12 @@ RUN = "run"
 FINAL = "final"
 """`f` of the last phase, after all faults are healed. The invocation names the nodes that do not serve; ok ends it."""
 
+GUESS = "guessed-leader"
+"""`f` of the event that says that its node seems to be a new leader. It never proves an anomaly."""
+
+TURN = "turn"
+"""`f` of the event that says that its node stands in for an unknown leader. Its key is the episode."""
+
 WAIT = "wait"
 """`f` of the event that says that the run has waited in vain for the cluster to make progress."""
 

@@ -75,7 +75,7 @@ def test_a_wrong_file_is_refused(text, fact, tmp_path):
 
 
 def test_a_scenario_that_does_not_fit_says_what_it_needs():
-    """Nodes, a workload, a status, or a fault."""
+    """Nodes, a workload, or a fault. None needs a status."""
     plain, frail = SimpleNamespace(), SimpleNamespace(info=SystemInfo(survives=("kill",)))
     assert why_unfit(shipped("blackout"), plain, 3, ["register"], {}) == ""
     assert gives(why_unfit(shipped("split-votes"), plain, 2, ["register"], {}), "3 nodes")
@@ -83,4 +83,4 @@ def test_a_scenario_that_does_not_fit_says_what_it_needs():
     assert gives(why_unfit(shipped("blackout"), plain, 3, ["register"], {"power": "no root"}), "power", "no root")
     assert gives(why_unfit(shipped("blackout"), frail, 3, ["register"], {}), "power", "survives")
     assert gives(why_unfit(shipped("damaged-log"), plain, 3, ["register"], {}), "detects_damage")
-    assert gives(why_unfit(shipped("successor-dies"), plain, 3, ["register"], {}), "[status]")
+    assert why_unfit(shipped("successor-dies"), plain, 3, ["task-claim"], {}) == ""

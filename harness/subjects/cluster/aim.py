@@ -1,0 +1,81 @@
+"""Aims the faults of a run where a cluster does not tell all that they depend on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from kingslayer.harness.run.routes import Routes
+from kingslayer.harness.run.runner import Job, Run
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.leader_guess import POLL_S, LeaderGuess
+from kingslayer.history.op import GUESS, RUN, TURN
+from kingslayer.nemesis.scenarios import Scenario
+from kingslayer.nemesis.schedule.moments import LOG_LINE, MomentWatcher
+from kingslayer.options.config import Schedule, When
+
+FIRST_LINE_S: Final = 5.0
+"""How long a new cluster may take to log one of its `leader_lines`."""
+
+
+class Aim:
+    """Implements nemesis.Fallback. Without a status, it guesses the leader; or else a scenario takes the nodes in turn.
+
+    Attributes:
+        guess: None if the nodes report their status, or if the run has no use for a guess.
+        has_taken_turns: whether a node has stood in for the leader.
+    """
+
+    def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, schedule: Schedule) -> None:
+        self._run, self._cluster, self._scenario = run, cluster, scenario
+        self.has_taken_turns = False
+        is_wanted = any(step.episode or cluster.info.leader_lines for step in schedule.steps)
+        self.guess = LeaderGuess(cluster) if is_wanted and not cluster.has_status and len(cluster.names) > 1 else None
+
+    @property
+    def is_blind(self) -> bool:
+        """Whether nothing has told the leader so far."""
+        return self.guess is not None and self._cluster.guessed_leader is None
+
+    async def look(self) -> None:
+        """Find the first leader in the logs. Warn if the user's patterns do not."""
+        for _ in range(int(FIRST_LINE_S / POLL_S)):
+            if self.guess:
+                await self.guess.read_logs()
+            if not (self.is_blind and self._cluster.info.leader_lines):
+                return
+            await asyncio.sleep(POLL_S)
+        self._run.observer.warn(
+            "`leader_lines` has found no leader in the logs of the new cluster: see `kingslayer docs scenarios`"
+        )
+
+    def jobs(self, routes: Routes, watcher: MomentWatcher) -> Sequence[Job]:
+        """Return the jobs that keep the guess up to date while the clients work."""
+        if self.guess is None:
+            return []
+
+        def changed(leader: str, source: str) -> None:
+            self._run.recorder.record(RUN, "info", GUESS, leader, None, {"from": source})
+            watcher.elected(leader)
+
+        routes.on_answer = self.guess.answered
+        return [self.guess.follow(changed)]
+
+    def leader(self, episode: int) -> str | None:
+        """See Fallback."""
+        if self.guess and episode == 1:
+            self.guess.learn()
+        if not (self.is_blind and self._scenario):
+            return self._cluster.guessed_leader
+        self.has_taken_turns = True
+        node = self._cluster.names[(episode - 1) % len(self._cluster.names)]
+        if self._scenario.aims_at_leader():
+            self._run.recorder.record(RUN, "info", TURN, node, episode, None)
+        return node
+
+    def does_without(self, when: When) -> bool:
+        """See Fallback."""
+        if self._scenario is None:
+            return False
+        return self._scenario.facts.optional_line if when.moment == LOG_LINE else self.is_blind

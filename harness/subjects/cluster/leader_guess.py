@@ -1,0 +1,83 @@
+"""Guesses the leader of a cluster whose nodes report no status: from their logs, or else from who refuses clients.
+
+A guess aims faults, and shows whether a scenario has replaced the leader. It is never recorded as a status, so no
+checker can build an anomaly on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Final
+
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.logged_leaders import LoggedLeaders
+
+POLL_S: Final = 0.05
+BY_LOG: Final = "log"
+BY_ANSWERS: Final = "answers"
+
+Listener = Callable[[str, str], None]
+"""Gets a new leader, and BY_LOG or BY_ANSWERS."""
+
+
+class LeaderGuess:
+    """Keeps `guessed_leader` of a cluster up to date."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines)
+        self._listener: Listener = lambda leader, source: None
+        self._term = 0
+        self._serves: dict[str, dict[str, bool]] = defaultdict(dict)
+        self._leader_only: set[str] = set()
+        self._deposed: set[str] = set()
+
+    async def follow(self, listener: Listener) -> None:
+        """Read the logs until cancelled, and tell a listener of each change of the leader."""
+        self._listener = listener
+        while True:
+            await asyncio.sleep(POLL_S)
+            await self.read_logs()
+
+    async def read_logs(self) -> None:
+        """Take the new lines of the logs, unless the answers already tell the leader."""
+        for line in () if self._leader_only else await self._logs.read():
+            is_news = (line.leader, line.term) != (self._cluster.guessed_leader, self._term)
+            if is_news and (line.term >= self._term or line.leader == line.node):  # a server may forget its term
+                self._term = line.term
+                self._change(line.leader, BY_LOG)
+
+    def answered(self, node: str, f: str, serves: bool) -> None:
+        """Note that a node has done the operation `f`, or has refused it because it does not lead.
+
+        A deposed leader may go on serving. It counts again only after it, or its successor, has refused.
+        """
+        self._serves[f][node] = serves
+        leader = self._cluster.guessed_leader
+        if leader is None or f not in self._leader_only:
+            return
+        if not serves:
+            self._deposed = set() if node == leader else self._deposed - {node}
+        elif node != leader and node not in self._deposed:
+            self._deposed.add(leader)
+            self._change(node, BY_ANSWERS)
+
+    def learn(self) -> None:
+        """Find the operations that only one node serves. Call it before the first fault.
+
+        Later refusals would mislead: a server that forwards requests refuses them, too, during an election.
+        """
+        if self._cluster.guessed_leader is not None:
+            return
+        for f, answers in self._serves.items():
+            serving = [node for node, serves in answers.items() if serves]
+            if len(serving) == 1 < len(answers):
+                self._leader_only.add(f)
+                self._cluster.guessed_leader = serving[0]
+
+    def _change(self, leader: str, source: str) -> None:
+        before, self._cluster.guessed_leader = self._cluster.guessed_leader, leader
+        if before is not None:
+            self._listener(leader, source)

@@ -1,0 +1,43 @@
+"""Reads the lines about leaders from the logs of a running cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping, Sequence
+
+from kingslayer.api.errors import ContractError, HistoryError
+from kingslayer.api.nodes import node_named
+from kingslayer.api.protocols import Node
+from kingslayer.formats.leader_lines import Elected, LeaderLines
+from kingslayer.nemesis.schedule.log_tail import LogTail
+
+
+class LoggedLeaders:
+    """Follows these logs of all nodes. Without `patterns`, it knows the lines of the common Raft libraries."""
+
+    def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str], patterns: Sequence[str] = ()) -> None:
+        compiled = [re.compile(pattern) for pattern in patterns]
+        self._nodes = nodes
+        self._logs = [
+            (name, LogTail(node, log), LeaderLines(f"{name}/{log}", name, compiled))
+            for name, node in nodes.items()
+            for log in logs
+        ]
+
+    async def read(self) -> list[Elected]:
+        """Return the new lines by term, with the names of nodes. A line whose leader is no known node is left out.
+
+        Raises:
+            ContractError: a pattern has matched a term that is not a number.
+        """
+        texts = await asyncio.gather(*(tail.read() for _, tail, _ in self._logs))
+        found = []
+        for (name, _, lines), text in zip(self._logs, texts, strict=True):
+            try:
+                for line in lines.read(text):
+                    if leader := name if line.leader == line.node else node_named(line.leader, self._nodes.values()):
+                        found.append(line._replace(leader=leader, node=name))
+            except HistoryError as error:
+                raise ContractError(f"`leader_lines`: {error.message}", error.hint) from None
+        return sorted(found, key=lambda line: line.term)

@@ -1,0 +1,35 @@
+"""Follows a log of a node while its server writes it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.api.protocols import Node
+
+LINE_BYTES_MAX: Final = 1 << 20
+"""Of a line that does not end, only this much is kept."""
+
+
+class LogTail:
+    """Returns each line of a log once, from the offset `at` on."""
+
+    def __init__(self, node: Node, log: str, at: int = 0) -> None:
+        self._node, self._log, self._at, self._half_line = node, log, at, b""
+
+    async def read(self) -> str:
+        """Return the whole lines that are new, with their line feeds; "" also if the node does not answer now.
+
+        A log that has become shorter was replaced, and is read from its start.
+        """
+        try:
+            size = await self._node.size(self._log)
+            if size < self._at:
+                self._at, self._half_line = 0, b""
+            data = await self._node.read(self._log, offset=self._at) if size > self._at else b""
+        except HarnessError:
+            return ""
+        self._at += len(data)
+        lines, feed, half_line = (self._half_line + data).rpartition(b"\n")
+        self._half_line = half_line[:LINE_BYTES_MAX]
+        return (lines + feed).decode(errors="replace")

@@ -1,0 +1,49 @@
+"""The suite and a bare `kingslayer run` fit themselves to a described server."""
+
+import re
+
+import pytest
+
+from tests.real.inner_pytest import passed, run_pytest
+from tests.real.judged import judged, latest
+from tests.real.test_plain_servers import REQUESTS, described
+
+pytestmark = pytest.mark.netns
+
+OPTIONS = ("--cluster-system=plain.toml", "--cluster-backend=netns", "--cluster-seed=1", "--cluster-rate=50")
+WORKLOADS = {"tasks": "task-claim", "queue": "queue", "lock": "lock", "leases": "lease", "election": "election"}
+
+
+def collected(folder, facets, nodes):
+    described(folder, f'program = "python3"\nfacets = {facets}\n')
+    listed = run_pytest(folder, *OPTIONS, f"--cluster={nodes}", "--collect-only", "-q").stdout
+    return set(re.findall(r"test_scenario\[(.*)\]", listed))
+
+
+def test_each_workload_of_a_coordinator_gets_the_scenarios(tmp_path):
+    """Also without [status]. A queue has no leases that a clock could end."""
+    cases = collected(tmp_path, [*WORKLOADS], 3)
+    assert {f"{name}-{each}" for name in ("late-messages", "successor-dies") for each in WORKLOADS.values()} <= cases
+    assert "leases-under-pauses-queue" not in cases
+
+
+def test_a_single_server_gets_its_scenarios_and_one_reason_for_the_others(tmp_path):
+    """The summary gives that reason once."""
+    assert {"leases-under-pauses-task-claim", "split-votes"} <= collected(tmp_path, ["tasks"], 1)
+    said = run_pytest(tmp_path, *OPTIONS, "--cluster=1", "-k", "split-votes or successor-dies").stdout
+    assert re.findall(r"SKIPPED +(.*?):.*3 nodes", said) == ["split-votes, successor-dies"]
+
+
+def test_the_suite_injects_only_what_the_server_survives(tmp_path):
+    """This one keeps its data in memory."""
+    file = tmp_path / described(tmp_path)[0]
+    file.write_text('survives = ["pause"]\n' + file.read_text())
+    passed(tmp_path, tmp_path, *OPTIONS, "--cluster=1", "-k", "test_workload and register", limit_s=3)
+    assert {step.kind for step in latest(tmp_path).record().schedule.steps} == {"pause"}
+
+
+def test_a_bare_run_takes_the_workload_that_fits(tmp_path):
+    """The server has only locks."""
+    words = described(tmp_path, REQUESTS[REQUESTS.index("[client.lock]") :])
+    judged(tmp_path, *words, "--nemesis=none", "--rate=50", limit_s=3)
+    assert latest(tmp_path).record().config.workload == "lock"
