@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Election, Leases, Lock, Register, Transactions
+from kingslayer.api.features import Features
+
+RIVAL_S: Final = 1.0
 
 
 class Canary(NamedTuple):
@@ -51,6 +55,56 @@ async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
     return False
 
 
+def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[float]]) -> Canary:
+    """Return the canary of a service whose only request may wait. It is there if a rival waits in vain."""
+
+    async def is_there(client: Any, key: str, ttl_s: float) -> bool:
+        try:
+            async with asyncio.timeout(RIVAL_S):
+                await take(client, key, ttl_s)
+        except NotLeader:
+            raise
+        except (Definite, TimeoutError):
+            return True
+        return False
+
+    return Canary(facet, what, take, is_there, is_taken=True)
+
+
+async def _await_lock(facet: Lock, key: str, ttl_s: float) -> float:
+    return (await facet.acquire(key, ttl_s)).ttl_s or ttl_s
+
+
+async def _campaign_anew(facet: Election, key: str, ttl_s: float) -> float:
+    """Campaign under a new name: a service may elect its present leader again."""
+    await facet.campaign(key, f"{key}-{int(asyncio.get_running_loop().time() * 1e6)}", ttl_s)
+    return ttl_s
+
+
+def fitted(canary: Canary, features: Features) -> Canary:
+    """Return a canary that knows its time to live although the server chooses it, or has none."""
+    if features.expires and not features.ttl_s:
+        return canary
+
+    async def store(facet: Any, key: str, ttl_s: float) -> float:
+        await canary.store(facet, key, canary.ttl_s)
+        return features.ttl_s or 0.0
+
+    return canary._replace(store=store)
+
+
+def of_bare_leases() -> Canary:
+    """Return the canary of leases without keys. Reading it back renews it."""
+    ids: dict[str, Any] = {}
+
+    async def store(facet: Leases, key: str, ttl_s: float) -> float:
+        lease = await facet.grant(ttl_s)
+        ids[key] = lease.id
+        return lease.ttl_s
+
+    return Canary("leases", "lease", store, lambda facet, key, _: facet.keep_alive(ids[key]))
+
+
 async def _campaign(facet: Election, key: str, ttl_s: float) -> float:
     await facet.campaign(key, key, ttl_s)
     return ttl_s
@@ -84,3 +138,5 @@ VALUE: Final = Canary("register", "key", _write, _read)
 LOCK: Final = Canary("lock", "lock", _acquire, _is_locked, is_taken=True)
 LEADERSHIP: Final = Canary("election", "leadership", _campaign, _has_leader)
 LEASED_KEY: Final = Canary("leases", "leased key", _attach, _read)
+AWAITED_LOCK: Final = _awaited("lock", "lock", _await_lock)
+UNOBSERVED_LEADERSHIP: Final = _awaited("election", "leadership", _campaign_anew)

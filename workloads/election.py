@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, Final
 
 from kingslayer.api.errors import ContractError
+from kingslayer.api.facet_values import UNNUMBERED, Leadership
 from kingslayer.api.facets import Election
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.elections.checker import Candidate, Elections
@@ -64,7 +65,7 @@ class ElectionClient(HoldingClient):
             return await self._campaign(call.key, call.value["id"], call.value["ttl_s"])
         if call.f == "leader":
             found = await self._facet.leader(call.key)
-            return None if found is None else {"id": found.id, "term": found.term}
+            return None if found is None else self._identity(found, "leader")
         if call.f == "watch":
             return await self._watch(call.key, call.value["for_s"])
         return await super().invoke(call)
@@ -84,9 +85,14 @@ class ElectionClient(HoldingClient):
         require(
             won.id == candidate, "election.campaign", won, f"the returned id must be that of the candidate, {candidate}"
         )
-        identity = {"id": won.id, "term": won.term}
-        self.holds[election] = Hold(won, won.term, identity, ttl_s, asked_s + ttl_s)
-        return identity | {"ttl_s": ttl_s}
+        identity = self._identity(won, "campaign")
+        return self.note(election, Hold(won, identity["term"], identity, ttl_s, asked_s + ttl_s))
+
+    def _identity(self, leadership: Leadership, method: str) -> dict[str, Any]:
+        has_terms = "terms" in self._features
+        rule = 'return the term; if the service has none, state without = ["terms"]'
+        require(not has_terms or leadership.term != UNNUMBERED, f"election.{method}", leadership, rule)
+        return {"id": leadership.id, "term": leadership.term if has_terms else None}
 
     async def _watch(self, election: str, for_s: float) -> Any:
         """Return the events that come within `for_s` seconds, each with its time since the beginning."""
@@ -96,7 +102,7 @@ class ElectionClient(HoldingClient):
                 async for event in self._facet.watch(election):
                     told: dict[str, Any] = {"ns": int((now_s() - begin_s) * 1e9), "kind": event.kind}
                     if event.leadership is not None:
-                        told |= {"id": event.leadership.id, "term": event.leadership.term}
+                        told |= self._identity(event.leadership, "watch")
                     seen.append(told)
         return seen
 
@@ -118,40 +124,44 @@ class ElectionWorkload(HoldingWorkload):
         super().__init__(options)
         self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
-        self.traits = self._traits(("campaign",), canaries.LEADERSHIP, self._keys)
+        canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
+        self.traits = self._traits(("campaign",), canary, self._keys)
+        self._pace_s = self.usual_ttl_s if self._is_lasting else self.ttl_s
 
     def client(self, facet: Election) -> Client:
         """Return a client of one election facet."""
-        return ElectionClient(facet, self.guarded)
+        return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
     def final(self) -> Generator:
         """Win every election once more, then ask who leads. The pause lets a campaign that was cut off run out."""
-        campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self.ttl_s
+        campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self._pace_s
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
-        return on_keys(lambda: self._keys, 1, lambda _: then(tries, retry(Call("leader"))))
+        plan = then(tries, retry(Call("leader"))) if "leader" in self.features else tries
+        return on_keys(lambda: self._final_keys(self._keys, has_one=len(self._keys) == 1), 1, lambda _: plan)
 
     def checkers(self) -> Sequence[Checker]:
         """Check the elections, and that somebody can win each of them in the end."""
-        return (LEADERS, Elections(), Liveness(("campaign", "leader"), max(STUCK_S, STUCK_TTLS * self.ttl_s)))
+        bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
+        return (LEADERS, Elections(self.features), Liveness(self._offered("campaign", "leader"), bound_s))
 
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""
         while True:
-            key = random.choice(self._keys)
+            key = self._lasting.choose(random, self._keys)
             if random.random() < OBSERVERS:
                 yield from self._observe(random, key)
             elif (yield self._campaign(key)) == "ok":
                 yield from self.use(random, key, self.ttl_s)
-            yield random.uniform(0, 0.1) * self.ttl_s
+            yield random.uniform(0, 0.1) * self._pace_s
 
     def _campaign(self, key: str | None = None) -> Call:
         return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": self.ttl_s})
 
     def _observe(self, random: Random, key: str) -> Script:
         """Ask a few times who leads, and watch for a while."""
-        for _ in range(random.randint(1, 6)):
+        for _ in range(random.randint(1, 6) if "leader" in self.features else 0):
             yield Call("leader", key)
-            yield random.uniform(0, 0.1) * self.ttl_s
-        for_s = round(WATCH_SHARE * self.ttl_s, 3)
-        yield Call("watch", key, {"for_s": for_s}, for_s)
+            yield random.uniform(0, 0.1) * self._pace_s
+        for_s = round(WATCH_SHARE * self._pace_s, 3)
+        yield Call("watch", key, {"for_s": for_s}, for_s) if "watch" in self.features else for_s

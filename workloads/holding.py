@@ -11,6 +11,7 @@ another look. No lock can prevent that; only a resource that checks fencing toke
 from __future__ import annotations
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -20,11 +21,16 @@ from typing import Any, Final
 
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Facet
+from kingslayer.api.features import FULL, Features
+from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.stats import EXPIRED
+from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.generator import Generator, Script, script
 from kingslayer.history.op import Call
+from kingslayer.workloads import canaries
 from kingslayer.workloads.canaries import Canary
-from kingslayer.workloads.workload import KEYS, FacetClient, Traits, seconds_option
+from kingslayer.workloads.lasting_keys import LastingKeys, OrphanTracker
+from kingslayer.workloads.workload import KEYS, LONG_TTL_S, FacetClient, Traits, features_in, seconds_option
 
 _RENEWALS: Final = ("extend", "renew")
 _ENDS: Final = ("release", "resign")
@@ -89,10 +95,17 @@ class HoldingClient(FacetClient, ABC):
         guarded: the protected resources of the run.
     """
 
-    def __init__(self, facet: Facet, guarded: Guarded) -> None:
+    def __init__(self, facet: Facet, guarded: Guarded, features: Features = FULL) -> None:
         super().__init__(facet)
-        self._guarded = guarded
+        self._guarded, self._features = guarded, features
         self.holds: dict[str, Hold] = {}
+
+    def note(self, key: str, hold: Hold) -> dict[str, Any]:
+        """Note a new hold, and return what the history records of it."""
+        self.holds[key] = hold
+        if not self._features.expires:
+            hold.until_s = math.inf
+        return hold.identity | {"ttl_s": hold.ttl_s if self._features.expires else None}
 
     def require_free(self, key: str) -> None:
         """Do not take again what this client still holds: a service that is re-entrant would rightly grant it.
@@ -110,6 +123,9 @@ class HoldingClient(FacetClient, ABC):
 
     async def invoke(self, call: Call) -> Any:
         """Do one call on something that this client has got; return its identity and the answer."""
+        if call.f == DISCONNECT:
+            self.holds.clear()
+            return await self.reconnect()
         hold = self.holds.get(call.key)
         if hold is None:
             raise Definite("this client does not hold it")
@@ -127,7 +143,7 @@ class HoldingClient(FacetClient, ABC):
             del self.holds[call.key]
         elif not held:
             hold.until_s = 0.0
-        elif call.f in _RENEWALS:
+        elif call.f in _RENEWALS and self._features.expires:
             hold.until_s = asked_s + hold.ttl_s
         return hold.identity | {"held": held}
 
@@ -161,6 +177,7 @@ class HoldingWorkload(ABC):
     """
 
     options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS})
+    facets: Sequence[str]
     usual_ttl_s: float
     renewal: str
     end: str
@@ -168,8 +185,23 @@ class HoldingWorkload(ABC):
     late_s = 0.0
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self.ttl_s = seconds_option(options, "ttl_s", self.usual_ttl_s)
+        self.features = features = features_in(options)
+        self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
         self.guarded = Guarded()
+        self._is_lasting = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
+        self._lasting = LastingKeys()
+
+    def _tracked(self, client: Client) -> Client:
+        return OrphanTracker(client, self._lasting) if self._is_lasting else client
+
+    def _offered(self, *operations: str) -> list[str]:
+        """Return those of some operations that the service has."""
+        return [f for f in operations if self.features.has_method(self.facets[0], f)]
+
+    def _final_keys(self, keys: Sequence[str], *, has_one: bool) -> Sequence[str]:
+        """Return the keys that must become free. A service with only one lock has none after its first orphan."""
+        free = self._lasting.free(keys)
+        return [] if has_one and free != keys else free
 
     def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
         """Return its traits. With one key there is no canary: the service may have only one lock, under any name."""
@@ -177,6 +209,10 @@ class HoldingWorkload(ABC):
         why_not = (
             "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
         )
+        if self.features.needs_connection:
+            kind, why_not = None, ""
+        elif kind:
+            kind = canaries.fitted(kind, self.features)
         return Traits((*grants, self.renewal), ("acquire", "campaign", "freeze", "write"), kind, why_not)
 
     def generator(self) -> Generator:
@@ -189,7 +225,10 @@ class HoldingWorkload(ABC):
 
     def use(self, random: Random, key: str, ttl_s: float) -> Script:
         """Use a lock or a leadership in one of five ways."""
-        ways = (self._briefly,) * 4 + (self._renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
+        renewing = self._renewing if self._offered(self.renewal) else self._briefly
+        ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
+        if self._is_lasting:
+            ways, ttl_s = (self._briefly,) * 7 + (renewing, self._too_long), 1.0
         yield from random.choice(ways)(random, key, ttl_s)
 
     def _briefly(self, random: Random, key: str, ttl_s: float) -> Script:
@@ -197,8 +236,8 @@ class HoldingWorkload(ABC):
         for _ in range(random.randint(1, 4)):
             yield Call("write", key)
             yield random.uniform(0, ttl_s / 8)
-            yield Call(random.choice((*self.questions, self.renewal, "write")), key)
-        yield Call(self.end, key)
+            yield Call(random.choice(self._offered(*self.questions, self.renewal, "write")), key)
+        yield from self._give_back(key)
 
     def _renewing(self, random: Random, key: str, ttl_s: float) -> Script:
         """Hold it for longer than the time to live, and renew it in time."""
@@ -206,13 +245,13 @@ class HoldingWorkload(ABC):
             yield random.uniform(0.2, 0.6) * ttl_s
             if (yield Call(self.renewal, key)) != "ok" or (yield Call("write", key)) != "ok":
                 break
-        yield Call(self.end, key)
+        yield from self._give_back(key)
 
     def _too_long(self, random: Random, key: str, ttl_s: float) -> Script:
         """Do nothing until the time to live is over, or nearly. Then ask for it, renew it and give it back."""
         yield Call("write", key)
         yield random.uniform(0.7, 2) * ttl_s
-        operations = (*self.questions, self.renewal, self.end)
+        operations = self._offered(*self.questions, self.renewal, self.end)
         for f in random.sample(operations, len(operations)):
             yield Call(f, key)
 
@@ -224,9 +263,14 @@ class HoldingWorkload(ABC):
             longest_s = self.late_s + 2 * ttl_s if random.random() < 0.2 else 2 * ttl_s
             yield random.uniform(1.05 * ttl_s, longest_s)
             yield Call("write", key)
-        yield Call(random.choice((*self.questions, self.renewal)), key)
-        yield Call(self.end, key)
+        if operations := self._offered(*self.questions, self.renewal):
+            yield Call(random.choice(operations), key)
+        yield from self._give_back(key)
 
     def _abandoning(self, random: Random, key: str, ttl_s: float) -> Script:
         """Write, and never give it back."""
         yield Call("write", key)
+
+    def _give_back(self, key: str) -> Script:
+        if self._offered(self.end):
+            yield Call(self.end, key)

@@ -25,7 +25,7 @@ from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
 from kingslayer.workloads import canaries
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, require
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, require
 
 TTL_S: Final = 2.0
 LATE_S: Final = 4.0
@@ -115,11 +115,15 @@ class LeaseWorkload:
 
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
-    traits = Traits(stores=("attach", "keep_alive"), canary=canaries.LEASED_KEY._replace(ttl_s=TTL_S))
     facets: Sequence[str] = ("leases",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
+        self._features = features = features_in(options)
+        self._ttl_s, self._has_keys = features.ttl_s or TTL_S, "attach" in features
+        self._look = "read" if self._has_keys else "keep_alive"
+        canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
+        self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
         self._ids: dict[str, Any] = {}
         self._numbers = itertools.count(1)
         self._valid: dict[str, int] = {}  # name → how often it will still be renewed
@@ -135,11 +139,11 @@ class LeaseWorkload:
 
     def final(self) -> Generator:
         """Return one successful read of the key of every recent lease."""
-        return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call("read")))
+        return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._look)))
 
     def checkers(self) -> Sequence[Checker]:
         """Check the leases by their keys, and that the keys can be read in the end."""
-        return (NEW_LEASES, LeasedKeys(late_s=LATE_S), Liveness(("read",), STUCK_S))
+        return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), Liveness((self._look,), STUCK_S))
 
     def _process(self, random: Random) -> Script:
         while True:
@@ -150,13 +154,15 @@ class LeaseWorkload:
                 yield self._renew(random)
             elif self._ended and random.random() < TOO_LATE:
                 yield Call("keep_alive", random.choice(self._ended))
-            elif self._valid or self._ended:
+            elif self._has_keys and (self._valid or self._ended):
                 yield Call("read", random.choice([*self._valid, *self._ended]))
 
     def _begin(self, random: Random) -> Script:
         number = next(self._numbers)
         name = f"s{number}"
-        if (yield Call("grant", name, {"ttl_s": TTL_S})) == "ok" and (yield Call("attach", name, number)) == "ok":
+        if (yield Call("grant", name, {"ttl_s": self._ttl_s})) != "ok":
+            return
+        if not self._has_keys or (yield Call("attach", name, number)) == "ok":
             self._valid[name] = random.randint(1, RENEWALS_MAX)
 
     def _renew(self, random: Random) -> Call:
@@ -167,4 +173,4 @@ class LeaseWorkload:
             return Call("keep_alive", name)
         del self._valid[name]
         self._ended.append(name)
-        return Call("revoke" if random.random() < REVOKED else "keep_alive", name)
+        return Call("revoke" if random.random() < REVOKED and "revoke" in self._features else "keep_alive", name)

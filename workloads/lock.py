@@ -9,9 +9,11 @@ from typing import Any, Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.facets import Lock
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
+from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
@@ -76,8 +78,8 @@ class LockClient(HoldingClient):
 
     _facet: Lock
 
-    def __init__(self, facet: Lock, guarded: Guarded, identities: Identities) -> None:
-        super().__init__(facet, guarded)
+    def __init__(self, facet: Lock, guarded: Guarded, identities: Identities, features: Features = FULL) -> None:
+        super().__init__(facet, guarded, features)
         self._identities = identities
 
     async def invoke(self, call: Call) -> Any:
@@ -95,9 +97,9 @@ class LockClient(HoldingClient):
             "the returned ttl_s must be more than 0, or None",
         )
         ttl_s = ttl_s if grant.ttl_s is None else grant.ttl_s
-        self.holds[call.key] = hold = Hold(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
+        hold = Hold(grant, grant.token, {"token": grant.token}, ttl_s, asked_s + ttl_s)
         self._identities.note(call, hold)
-        value = {"token": grant.token, "ttl_s": ttl_s, "id": identifier(grant.id)}
+        value = self.note(call.key, hold) | {"id": identifier(grant.id)}
         return value | {"ended": True} if grant.ended else value
 
     async def ask(self, call: Call, hold: Hold) -> bool:
@@ -132,30 +134,47 @@ class LockWorkload(HoldingWorkload):
         self._keys = key_names(options, "l")
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
-        self.traits = self._traits(("try_acquire", "acquire"), canaries.LOCK, self._keys)
+        self._take = self._offered("try_acquire", "acquire")[0]
+        canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
+        self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
 
     def client(self, facet: Lock) -> Client:
         """Return a client of one lock facet."""
-        return LockClient(facet, self.guarded, self._identities)
+        return self._tracked(LockClient(facet, self.guarded, self._identities, self.features))
 
     def final(self) -> Generator:
-        """Take every lock once more."""
-        take = Call("try_acquire", None, {"ttl_s": self.ttl_s})
-        tries = until_ok(repeat(then(once(take), sleep(PAUSE_S))))
-        return on_keys(lambda: self._keys + self._hot_keys, 1, lambda _: tries)
+        """Take every lock once more. If locks end with their connection, also take one whose holder has left."""
+        asked, has_one = {"ttl_s": self.ttl_s}, len(self._keys) == 1
+        tries = until_ok(repeat(then(once(Call(self._take, None, asked)), sleep(PAUSE_S))))
+        plans: dict[str, Generator] = dict.fromkeys(
+            self._final_keys(self._keys + self._hot_keys, has_one=has_one), tries
+        )
+        if (
+            self._is_lasting
+            and "connection" in self.features.endings
+            and "try_acquire" in self.features
+            and not has_one
+        ):
+            plans["left"] = then(once(Call("acquire", None, asked)), once(Call(DISCONNECT)), tries)
+        return on_keys(lambda: plans, 1, plans.__getitem__)
 
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""
-        free = Liveness(("try_acquire",), max(STUCK_S, self.ttl_s + self.late_s), exclusive=("acquire", "try_acquire"))
-        return (MutualExclusion(), LockLeases(late_s=max(self.late_s, LATE_MIN_S)), free)
+        freed_s = 0.0 if self._is_lasting else self.ttl_s + self.late_s
+        free = Liveness((self._take,), max(STUCK_S, freed_s), exclusive=("acquire", "try_acquire"))
+        return (
+            MutualExclusion(self.features),
+            LockLeases(late_s=max(self.late_s, LATE_MIN_S), features=self.features),
+            free,
+        )
 
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""
         while True:
             yield from self._hurry(random)
-            key = random.choice(self._keys)
-            ttl_s = round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
-            f = "try_acquire" if random.random() < 0.7 else "acquire"
+            key = self._lasting.choose(random, self._keys)
+            ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
+            f = self._take if random.random() < 0.7 else "acquire"
             if (yield Call(f, key, {"ttl_s": ttl_s})) == "ok":
                 yield from self.use(random, key, ttl_s)
             yield random.uniform(0, 2 * PAUSE_S)
@@ -163,8 +182,8 @@ class LockWorkload(HoldingWorkload):
     def _hurry(self, random: Random) -> Script:
         """Take a few hot locks in turn, and give each back after one write."""
         for _ in range(HOT_TURNS if self._hot_keys else 0):
-            key = random.choice(self._hot_keys)
-            outcome = yield Call("try_acquire", key, {"ttl_s": round(self.ttl_s / 3, 3)})
+            key = self._lasting.choose(random, self._hot_keys)
+            outcome = yield Call(self._take, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})
             if outcome == "info":  # the node is in trouble
                 return
             if outcome == "ok":

@@ -15,14 +15,15 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
-from kingslayer.api.errors import Definite, NotLeader, OpError
+from kingslayer.api.errors import Definite, Indefinite, NotLeader, OpError
 from kingslayer.api.facets import Queue
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
-from kingslayer.checkers.objects.total_queue import TotalQueue
+from kingslayer.checkers.objects.total_queue import AtMostOnceQueue, TotalQueue
 from kingslayer.checkers.words import DRAIN
 from kingslayer.generator import Context, Generator, Script, Source, Wait, calls, mix, on_keys, phases, script
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.workload import FacetClient, Traits
+from kingslayer.workloads.workload import FacetClient, Traits, features_in
 
 DEQUEUE: Final = Call("dequeue")
 ASK_S: Final = 0.6
@@ -38,6 +39,8 @@ DRAINS_MAX: Final = 100
 """A drain is started up to this many times, PROBE_S apart, if its client cannot connect or followers refuse it."""
 BACKLOG: Final = 3
 """Clients leave this many values in the queue, so that a fault always has some to lose."""
+BACKLOG_AT_MOST_ONCE: Final = 100
+"""Where a dequeue of unknown outcome excuses a missing value, a fault needs more to lose."""
 
 
 @dataclass(slots=True)
@@ -58,8 +61,9 @@ class QueueClient(FacetClient):
 
     _facet: Queue
 
-    def __init__(self, facet: Queue, values: Values) -> None:
+    def __init__(self, facet: Queue, values: Values, features: Features = FULL) -> None:
         super().__init__(facet)
+        self._features, self._is_in_doubt = features, False
         self._values, self._has_value = values, False
 
     async def invoke(self, call: Call) -> Any:
@@ -67,7 +71,7 @@ class QueueClient(FacetClient):
         if self._has_value:
             self._has_value = False
             with suppress(OpError):
-                await self._facet.acknowledge()
+                await self._acknowledge()
         if call.f == DRAIN:
             return await self._drain()
         if call.f == "enqueue":
@@ -80,13 +84,25 @@ class QueueClient(FacetClient):
         self._has_value = True
         return value
 
+    async def _acknowledge(self) -> None:
+        if "acknowledge" in self._features:
+            await self._facet.acknowledge()
+
     async def _dequeue(self) -> int | None:
+        if not _delivers_again(self._features):
+            try:
+                return await self._facet.dequeue()
+            except Indefinite:
+                self._is_in_doubt = True
+                raise
         try:
             async with asyncio.timeout(ASK_S):
                 return await self._facet.dequeue()
         except NotLeader:
             raise
         except (OpError, TimeoutError) as error:
+            if self._features.needs_connection:  # the server may keep a value for this connection
+                await self.reconnect()
             raise Definite(str(error) or "no answer in time") from None
 
     async def _require_leader(self) -> None:
@@ -103,7 +119,7 @@ class QueueClient(FacetClient):
         """Return the values that come until none is missing, or until the queue is empty. They are not acknowledged."""
         await self._require_leader()
         found, probes, idle, burst = [], itertools.count(FIRST_PROBE - 1, -1), 0, 1
-        while self._values.are_missing and idle < PROBES:
+        while self._values.are_missing and idle < PROBES + _redelivery_s(self._features) / PROBE_S:
             await asyncio.sleep(PROBE_S)
             with suppress(OpError, TimeoutError):
                 for probe in itertools.islice(probes, burst):
@@ -114,22 +130,33 @@ class QueueClient(FacetClient):
                     burst = 1
                     if value < 0 or (value in self._values.delivered and value not in found):
                         idle += value == probe
-                        await self._facet.acknowledge()
+                        await self._acknowledge()
                     elif value not in found:
                         self._values.delivered.add(value)
                         found.append(value)
                         idle = 0
+        if self._is_in_doubt:
+            raise Indefinite("a dequeue of unknown outcome may have taken a value")
         return found
+
+
+def _delivers_again(features: Features) -> bool:
+    return "acknowledge" in features and not features.is_at_most_once and "never" not in features.endings
+
+
+def _redelivery_s(features: Features) -> float:
+    """Return how long the description says that an unacknowledged value may stay away."""
+    return (features.ttl_s or 0) + (features.redelivery_s or 0)
 
 
 class _Drain(Generator, Source):
     """One drain, which is tried again as long as it certainly did not begin."""
 
-    def __init__(self) -> None:
-        self._left, self._due_ns = DRAINS_MAX, 0
+    def __init__(self, lasts_s: float) -> None:
+        self._left, self._due_ns, self._lasts_s = DRAINS_MAX, 0, lasts_s
 
     def start(self, random: Random) -> Source:
-        return _Drain()
+        return _Drain(self._lasts_s)
 
     def next(self, context: Context) -> Call | Wait | None:
         if not self._left:
@@ -138,7 +165,7 @@ class _Drain(Generator, Source):
             return Wait(self._due_ns)
         self._due_ns = context.time_ns + int(PROBE_S * 1e9)
         context.on_end.append(self._ended)
-        return Call(DRAIN, lasts_s=DRAIN_S)
+        return Call(DRAIN, lasts_s=self._lasts_s)
 
     def _ended(self, outcome: EventType) -> None:
         self._left = self._left - 1 if outcome == "fail" else 0
@@ -158,34 +185,36 @@ class QueueWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"backlog": ("some", "none")})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._values = Values()
+        self._values, self._features = Values(), features_in(options)
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
         """Return a client of one queue facet."""
-        return QueueClient(facet, self._values)
+        return QueueClient(facet, self._values, self._features)
 
     def generator(self) -> Generator:
         """Return enqueues and dequeues. If they are equally many, values wait in the queue when a fault comes."""
         values = itertools.count(1)
+        backlog = BACKLOG if _delivers_again(self._features) else BACKLOG_AT_MOST_ONCE
 
         def enqueue(_: Random) -> Call:
             return Call("enqueue", None, next(values))
 
         def dequeue(random: Random) -> Call:
-            is_short = len(self._values.confirmed) - len(self._values.delivered) <= BACKLOG
+            is_short = len(self._values.confirmed) - len(self._values.delivered) <= backlog
             return enqueue(random) if is_short and self._dequeues == 1 else DEQUEUE
 
         return mix(calls(enqueue), *[calls(dequeue)] * self._dequeues)
 
     def final(self) -> Generator:
         """Return dequeues while they succeed, and then one drain."""
-        return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: _Drain()))
+        drain = _Drain(DRAIN_S + 3 * _redelivery_s(self._features))
+        return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: drain))
 
     def _take_all(self, _: Random) -> Script:
         while (yield DEQUEUE) == "ok":
             pass
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checker of queues that deliver at least once."""
-        return [TotalQueue()]
+        """Return the checker of the queue's kind of delivery."""
+        return [TotalQueue() if _delivers_again(self._features) else AtMostOnceQueue()]

@@ -1,7 +1,7 @@
 """The workload `task-claim`: workers submit tasks, claim them, and report results or failures.
 
-Every process is a worker. Some workers die and forget their claims. Some freeze until a claim has ended, and report
-then. Some hand tasks over, or take them away from others.
+Every process is a worker. Some workers die and forget their claims. Some freeze until a claim has ended, and then try
+every report. Some send heartbeats, hand tasks over, or take them away from others.
 
 What a worker does next depends on the claims that it holds. So the clients note every claim on a board, which the
 generator reads.
@@ -10,25 +10,32 @@ generator reads.
 from __future__ import annotations
 
 import itertools
-from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
-from kingslayer.api.errors import ContractError
+from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Task, Tasks
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.operations import Request
+from kingslayer.checkers.tasks.plain import PlainClaims
+from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
 from kingslayer.history.history import History
-from kingslayer.history.op import Call
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, seconds_option
+from kingslayer.history.op import Call, EventType
+from kingslayer.workloads.task_client import Board, TaskClient, naming, plain_task
+from kingslayer.workloads.task_drain import drain_queue
+from kingslayer.workloads.workload import LONG_TTL_S, STUCK_S, Traits, features_in, seconds_option
 
 SECOND_NS: Final = 1_000_000_000
 TIMEOUT_S: Final = 1.0
@@ -38,6 +45,18 @@ STUCK_TIMEOUTS: Final = 5.0
 
 BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
+
+AWAITED_S: Final = 60.0
+"""A run waits for abandoned tasks to come back if the timeout of a claim is at most this long."""
+
+_FIELDS: Final = {
+    "priorities": "priority",
+    "deadlines": "deadline_s",
+    "capabilities": "capabilities",
+    "excluded": "excluded",
+    "retries": "retries_max",
+}
+"""By optional part, the field of a task that needs it."""
 
 SKILLS: Final[Sequence[tuple[str, ...]]] = (("cpu", "gpu"), ("cpu",), ("gpu",), ())
 """The capabilities of the workers, in turn. The first worker has all of them."""
@@ -58,72 +77,6 @@ def _new_claims(history: History) -> Iterator[Answer]:
 NAMED_WORKERS: Final = FacetRule("the claim names the worker that was to get the task", _new_claims)
 
 
-@dataclass(slots=True)
-class Board:
-    """What the clients know of the tasks.
-
-    Attributes:
-        acknowledged: the tasks whose submission was acknowledged.
-        left: the tasks that may exist and are not known to be completed or failed.
-        held: by worker, the claims on which it has not reported yet.
-        recent: the last claims of all workers, which others may try to take over.
-    """
-
-    acknowledged: list[str] = field(default_factory=list)
-    left: dict[str, None] = field(default_factory=dict)
-    held: dict[str, list[Claim]] = field(default_factory=dict)
-    recent: deque[Claim] = field(default_factory=lambda: deque(maxlen=30))
-
-    def granted(self, claim: Claim) -> Any:
-        """Note a new claim; return it as the history records it."""
-        self.held.setdefault(claim.worker, []).append(claim)
-        self.recent.append(claim)
-        return msgspec.to_builtins(claim)
-
-
-class TaskClient(FacetClient):
-    """Does the operations submit, status, claim, offer, steal, complete and fail, and notes them on the board."""
-
-    _facet: Tasks
-
-    def __init__(self, facet: Tasks, board: Board) -> None:
-        super().__init__(facet)
-        self._board = board
-
-    async def invoke(self, call: Call) -> Any:
-        """Do one call; return the new claim for claim, offer and steal."""
-        facet, board, task, value = self._facet, self._board, call.key, call.value
-        if call.f == "submit":
-            board.left[task] = None
-            await facet.submit(msgspec.convert(value, Task))
-            board.acknowledged.append(task)
-            board.left[task] = None  # again, because a status read meanwhile may have removed it
-            return value
-        if call.f == "status":
-            before = len(board.acknowledged)
-            status = await facet.status(task)
-            is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
-            if is_absent or (status is not None and status.state in ("completed", "failed")):
-                board.left.pop(task, None)
-            return msgspec.to_builtins(status)
-        worker = value["worker"]
-        if call.f == "claim":
-            return board.granted(await facet.claim(worker, value["capabilities"], task))
-        claim = Claim(task, worker, value["epoch"])
-        if call.f == "offer":
-            return board.granted(await facet.offer(claim, value["to"]))
-        if call.f == "steal":
-            return board.granted(await facet.steal(claim, value["to"], value["capabilities"]))
-        if call.f == "complete":
-            await facet.complete(claim, value["result"])
-            board.left.pop(task, None)
-        elif call.f == "fail":
-            await facet.fail(claim, value["error"])
-        else:
-            raise ContractError(f"the task client does not support the operation {call.f!r}")
-        return value
-
-
 @dataclass(frozen=True, slots=True)
 class Work(Generator):
     """What the workers do, without end.
@@ -135,69 +88,102 @@ class Work(Generator):
 
     board: Board
     timeout_s: float
+    features: Features = FULL
 
     def start(self, random: Random) -> Source:
         """Return a source for all workers."""
-        return _Work(self.board, self.timeout_s, random)
+        return _Work(self.board, self.timeout_s, self.features, random)
 
 
 class _Work(Source):
-    def __init__(self, board: Board, timeout_s: float, random: Random) -> None:
-        self._board, self._timeout_s, self._random = board, timeout_s, random
+    def __init__(self, board: Board, timeout_s: float, features: Features, random: Random) -> None:
+        self._board, self._timeout_s, self._features, self._random = board, timeout_s, features, random
+        self._is_full = features.is_full("tasks")
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
-        self._plans: dict[Claim, tuple[str, int]] = {}
+        self._plans: dict[Claim, list[tuple[str, int]]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
         name = self._workers[context.worker] = _name(context)
         while claims := self._board.held.get(name):
             claim = claims[-1]
-            plan, due_ns = self._plans.setdefault(claim, self._plan(context.time_ns))
-            if context.time_ns < due_ns:
-                return Wait(due_ns)
-            claims.pop()
-            self._plans.pop(claim)
-            if plan != "die":
-                return self._report(context, claim, plan)
+            if claim not in self._plans:
+                self._plans[claim] = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
+            if not (plan := self._plans[claim]):
+                self._forget(claim)
+                continue
+            if context.time_ns < plan[0][1]:
+                return Wait(plan[0][1])
+            f, _ = plan.pop(0)
+            if not plan:
+                self._forget(claim)
+            if f in ("complete", "fail"):
+                context.on_end.append(partial(self._ended, claim))
+            return self._report(claim, f)
         return self._ask(context, name)
 
-    def _plan(self, now_ns: int) -> tuple[str, int]:
-        """Return what the worker will do with a claim, and when."""
-        chance, seconds = self._random.random(), self._random.random() * 0.1 * self._timeout_s
-        if chance < 0.08:  # the worker freezes until the claim has ended, or nearly
-            return "complete", now_ns + int(self._random.uniform(0.8, 3) * self._timeout_s * SECOND_NS)
-        plan = "complete" if chance < 0.7 else "fail" if chance < 0.83 else "offer" if chance < 0.91 else "die"
-        return plan, now_ns + int(seconds * SECOND_NS)
+    def _ended(self, claim: Claim, outcome: EventType) -> None:
+        if outcome != "fail":
+            self._forget(claim)
+            self._board.optional.add(claim.task)
 
-    def _report(self, context: Context, claim: Claim, plan: str) -> Call:
-        value: dict[str, Any] = {"worker": claim.worker, "epoch": claim.epoch}
-        if plan == "complete":
+    def _forget(self, claim: Claim) -> None:
+        if self._plans.pop(claim, None) is not None:
+            self._board.held[claim.worker].remove(claim)
+
+    def _plan(self, context: Context) -> list[tuple[str, float]]:
+        """Return what a worker will do with a claim, and after how many seconds. It stops when the claim has ended."""
+        random, features, timeout_s = self._random, self._features, self._timeout_s
+        chance, work_s = random.random(), random.random() * 0.1 * min(timeout_s, TIMEOUT_S)
+        may_linger = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S or context.worker % 4 == 1  # or soon all would wait
+        if chance < 0.08 and may_linger:  # the worker freezes until the claim has ended, or nearly
+            tries = [f for f in ("complete", "fail", "heartbeat") if features.has_method("tasks", f)]
+            frozen_s = random.uniform(0.8, 3) * min(timeout_s, LONG_TTL_S)
+            return [(f, frozen_s) for f in random.sample(tries, len(tries))]
+        if chance < 0.13 and may_linger and "heartbeat" in features:
+            beats_s = [0.4 * min(timeout_s, LONG_TTL_S) * number for number in range(1, random.randint(3, 7))]
+            return [*(("heartbeat", at_s) for at_s in beats_s[:-1]), ("complete", beats_s[-1])]
+        if chance >= 0.91:  # the worker dies
+            return [(DISCONNECT, work_s)] if features.needs_connection else []
+        f = "complete" if chance < 0.7 else "fail" if chance < 0.83 else "offer"
+        return [(f if features.has_method("tasks", f) else "complete", work_s)]
+
+    def _report(self, claim: Claim, f: str) -> Call:
+        value = naming(claim)
+        if f == "complete":
             value["result"] = next(self._results)
-        elif plan == "fail":
+        elif f == "fail":
             value["error"] = "out of luck"
-        else:
-            to = self._random.choice(sorted(self._workers))
-            value["to"] = self._workers[to]
-        return Call(plan, claim.task, value)
+        elif f == "offer":
+            value["to"] = self._workers[self._random.choice(sorted(self._workers))]
+        return Call(f, claim.task, value)
+
+    def _wants_task(self, clients: int) -> bool:
+        """Return whether to submit. To show a loss, the backlog must outnumber the claims of unknown outcome."""
+        board, chance = self._board, self._random.random()
+        if self._is_full:
+            return chance < 0.4 and len(board.left) < BACKLOG * clients
+        if 0 < board.empty_claims < EMPTY_IN_A_ROW:
+            return False
+        return chance < (0.8 if board.waiting < BACKLOG * clients else 0.1)
 
     def _ask(self, context: Context, name: str) -> Call:
-        board, chance = self._board, self._random.random()
-        if chance < 0.4 and len(board.left) < BACKLOG * context.clients:
+        board, features = self._board, self._features
+        if self._wants_task(context.clients):
             task = self._task()
             return Call("submit", task.id, msgspec.to_builtins(task))
-        skills = list(SKILLS[context.worker % len(SKILLS)])
+        skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
         chance = self._random.random()
-        if chance < 0.15 and board.left:
+        if chance < 0.15 and board.left and self._is_full:
             return Call("status", self._some_left())
-        if chance < 0.25 and board.acknowledged:
+        if chance < 0.25 and board.acknowledged and "status" in features:
             return Call("status", self._random.choice(board.acknowledged[-100:]))
-        if chance < 0.4 and board.left:
+        if chance < 0.4 and board.left and "claim_by_name" in features:
             return Call("claim", self._some_left(), {"worker": name, "capabilities": skills})
-        if chance < 0.5 and board.recent:
+        if chance < 0.5 and board.recent and "steal" in features:
             claim = board.recent[-1 - int(self._random.random() ** 2 * len(board.recent))]  # more often a new one
-            value = {"worker": claim.worker, "epoch": claim.epoch, "to": name, "capabilities": skills}
-            return Call("steal", claim.task, value)
+            return Call("steal", claim.task, naming(claim) | {"to": name, "capabilities": skills})
         return Call("claim", None, {"worker": name, "capabilities": skills})
 
     def _some_left(self) -> str:
@@ -207,9 +193,9 @@ class _Work(Source):
         random = self._random
         chance = random.random
         workers = list(self._workers.values())
-        return Task(
+        task = Task(
             id=f"t{next(self._ids)}",
-            priority=int(chance() * 4),
+            priority=int(chance() * PRIORITIES),
             deadline_s=round(random.uniform(0.2, 1.5) * self._timeout_s, 3) if chance() < 0.15 else None,
             capabilities=random.choice(NEEDS),
             preferred=[random.choice(workers)] if chance() < 0.1 else (),
@@ -218,6 +204,11 @@ class _Work(Source):
             retries_max=int(chance() * 4),
             timeout_s=self._timeout_s,
         )
+        if self._is_full:
+            return task
+        task = replace(task, retries_max=2 + task.retries_max % 2)  # two deliveries, also if this counts as attempts
+        kept = {name: getattr(task, name) for part, name in _FIELDS.items() if part in self._features}
+        return replace(plain_task(task.id, self._timeout_s), **kept)
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,27 +267,44 @@ class TaskClaimWorkload:
     options: Mapping[str, Sequence[str]] = {"timeout": ()}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._timeout_s = seconds_option(options, "timeout", TIMEOUT_S)
+        self._features = features = features_in(options)
+        self._timeout_s = features.ttl_s or seconds_option(options, "timeout", TIMEOUT_S)
+        self._is_guess = features.expires and not (features.ttl_s or "timeouts" in features or "timeout" in options)
+        comes_back = (
+            features.expires and not (self._is_guess or features.is_at_most_once) and self._timeout_s <= AWAITED_S
+        )
+        wait_s = max(STUCK_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
+        self._delivery = Redelivery(features, wait_s, comes_back)
         self._board = Board()
 
     def client(self, facet: Tasks) -> Client:
         """Return a client of one tasks facet."""
-        return TaskClient(facet, self._board)
+        return TaskClient(facet, self._board, self._features)
 
     def generator(self) -> Generator:
         """Return what the workers do, without end."""
-        return Work(self._board, self._timeout_s)
+        return Work(self._board, self._timeout_s, self._features)
 
     def final(self) -> Generator:
         """Finish every acknowledged task, then read the status of each."""
-        board = self._board
+        board, features = self._board, self._features
         acknowledged = set(board.acknowledged)
+        drain: Generator = on_keys(
+            lambda: [task for task in board.left if task in acknowledged], 1, lambda key: Drain(board, key)
+        )
+        if not features.is_full("tasks"):
+            drain = drain_queue(board, self._delivery, self._timeout_s, SKILLS[0] if "capabilities" in features else ())
+        if "status" not in features:
+            return drain
         return phases(
-            on_keys(lambda: [task for task in board.left if task in acknowledged], 1, lambda key: Drain(board, key)),
-            on_keys(lambda: list(board.acknowledged), 1, lambda _: retry(Call("status"))),
+            drain, on_keys(lambda: [*filter(board.has_id, board.acknowledged)], 1, lambda _: retry(Call("status")))
         )
 
     def checkers(self) -> Sequence[Checker]:
         """Check the tasks, and that every unfinished one can be claimed in the end."""
-        bound_s = max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s)
-        return (NAMED_WORKERS, Claims(), Liveness(("claim",), bound_s, exclusive=("claim",)))
+        plain = PlainClaims(self._features, self._timeout_s, self._is_guess)
+        if not self._features.is_full("tasks"):
+            live = Liveness(("submit", "claim"), self._delivery.wait_s + STUCK_S / 2, exclusive=("claim",))
+            return (NAMED_WORKERS, plain, self._delivery, live)
+        live = Liveness(("claim",), max(STUCK_S, STUCK_TIMEOUTS * self._timeout_s), exclusive=("claim",))
+        return (NAMED_WORKERS, Claims(), *([plain] if "heartbeat" in self._features else []), live)

@@ -10,7 +10,9 @@ from typing import Any
 
 import msgspec
 
-from kingslayer.checkers.elections.terms import saw, two_in_one_term
+from kingslayer.api.facet_values import UNNUMBERED
+from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.elections.terms import leader_of, saw, two_in_one_term
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import ELECTIONS, CertainHold, Hold, both_held, certain_holds, holds, overlaps
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
@@ -58,6 +60,9 @@ class Elections:
 
     name = "elections"
 
+    def __init__(self, features: Features = FULL) -> None:
+        self._features = features
+
     def check(self, history: History) -> Verdict:
         """Decide every election.
 
@@ -67,12 +72,13 @@ class Elections:
         elections: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in of_clients(history):
             elections[freeze(sighting.election)].append(sighting)
-        held, (campaigns, looks) = holds(history, ELECTIONS), _calls(history)
+        held, (campaigns, looks) = holds(history, ELECTIONS, self._features), _calls(history)
         found: list[Finding] = []
         for key, sightings in elections.items():
             led = certain_holds(held.get(key, []))
-            found += two_in_one_term(sightings)
-            found += older_terms(sightings)
+            if "terms" in self._features:
+                found += two_in_one_term(sightings)
+                found += older_terms(sightings)
             found += _without_campaign(sightings, campaigns[key])
             found += _after_resigning(sightings, held.get(key, []))
             found += _at_once(led)
@@ -81,7 +87,8 @@ class Elections:
             self.name,
             found,
             engine=self.name,
-            proved="Each term had at most one leader, and no two clients led at the same time.",
+            proved=f"{'Each term had at most one leader, and no' if 'terms' in self._features else 'No'} two clients "
+            "led at the same time.",
             reasons=unsafe_writes(held.values()),
         )
 
@@ -148,7 +155,9 @@ def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operat
 
 def _after_resigning(sightings: Sequence[Sighting], held: Sequence[Hold]) -> Iterator[Finding]:
     """Find the answers of `leader` that name a leader after its resignation was acknowledged."""
-    resigned = {(hold.candidate, hold.token): hold for hold in held if hold.life.released}
+    resigned = {
+        (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold for hold in held if hold.life.released
+    }
     for sighting in sightings:
         hold = resigned.get((sighting.leader, sighting.term)) if sighting.how == LEADER else None
         if hold is None:
@@ -179,7 +188,7 @@ def _lost_early(looks: Sequence[Operation], led: Sequence[CertainHold]) -> Itera
         told = (value.get("id"), value.get("term"))
         if told != (one.hold.candidate, one.hold.token):
             asked, answered = seconds(look.begin_ns, look.end_ns)
-            seen = "nobody leads" if told[0] is None else f"{told[0]} is the leader of term {told[1]}"
+            seen = "nobody leads" if told[0] is None else f"{told[0]} is {leader_of(told[1])}"
             summary = (
                 f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
                 f"{_led(one, look.begin_ns, look.end_ns)}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history.leaders import CAMPAIGN, WATCH, Sighting
@@ -34,8 +35,13 @@ def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
 
 def saw(sighting: Sighting) -> str:
     """Return who saw which leader, as a clause such as "n1 reported that n2 is the leader of term 3"."""
-    who, of_term = sighting.observer, f"the leader of term {sighting.term}"
+    who, of_term = sighting.observer, leader_of(sighting.term)
     if sighting.how == CAMPAIGN:
         return f"{who} ({sighting.leader}) became {of_term}"
     how = {STATUS: "reported", WATCH: "saw in its watch"}.get(sighting.how, "was told")
     return f"{who} {how} that {'it' if sighting.itself else sighting.leader} is {of_term}"
+
+
+def leader_of(term: int | None) -> str:
+    """Return "the leader of term 3"; only "the leader" if the service has no terms."""
+    return "the leader" if term in (None, UNNUMBERED) else f"the leader of term {term}"

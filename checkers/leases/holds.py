@@ -10,8 +10,10 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
+from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import SECOND_NS, Certain, Lifetime
+from kingslayer.checkers.leases.connections import Connections
+from kingslayer.checkers.leases.lifetimes import SECOND_NS, UNLIMITED_NS, Certain, Lifetime
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
@@ -29,7 +31,7 @@ class _Granted(msgspec.Struct):
     """The value of an ok acquire."""
 
     token: int | None
-    ttl_s: _Ttl
+    ttl_s: _Ttl | None
     ended: bool = False
 
 
@@ -37,8 +39,8 @@ class _Elected(msgspec.Struct):
     """The value of an ok campaign."""
 
     id: str
-    term: int
-    ttl_s: _Ttl
+    term: int | None
+    ttl_s: _Ttl | None
 
 
 class _Held(msgspec.Struct):
@@ -100,11 +102,11 @@ class Hold:
 
 def _who(process: int | str, candidate: str, token: int | None) -> str:
     if candidate:
-        return f"process {process} ({candidate}, term {token})"
+        return f"process {process} ({candidate}{'' if token is None else f', term {token}'})"
     return f"process {process}" + ("" if token is None else f" (token {token})")
 
 
-def holds(history: History, fs: Sequence[str]) -> dict[Any, list[Hold]]:
+def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dict[Any, list[Hold]]:
     """Return every acknowledged grant, by the frozen key, in the order in which they were acknowledged.
 
     What a process does to a key is about its last grant of that key. A try_acquire that was refused shows that the
@@ -121,8 +123,22 @@ def holds(history: History, fs: Sequence[str]) -> dict[Any, list[Hold]]:
     for operation in history.operations(fs):
         reader.read(operation)
     reader.assign_refusals()
+    lives = [hold.life for found in reader.found.values() for hold in found]
+    if features.needs_connection:
+        connections = Connections(history)
+        for life in lives:
+            own = [each for each in life.seen if each.who == life.granted.who]
+            proofs = [*life.renewals, *own, *(life.released if "owner_check" in features else ())]
+            life.connected_ns = connections.open_until_ns(max(proofs, key=attrgetter("begin_ns")))
+    elif not features.expires:
+        for life in lives:
+            life.connected_ns = history.events[-1].time + 1
     by_end = attrgetter("life.granted.end_ns")
     return {freeze(found[0].key): sorted(found, key=by_end) for found in reader.found.values()}
+
+
+def _ttl_ns(ttl_s: float | None) -> int:
+    return UNLIMITED_NS if ttl_s is None else int(ttl_s * SECOND_NS)
 
 
 class _Reader:
@@ -158,11 +174,11 @@ class _Reader:
         if answer.f == CAMPAIGN:
             elected = self._history.value(answer, _Elected)
             name = f"election {show(key)} of {_who(process, elected.id, elected.term)}"
-            life = Lifetime(key, name, int(elected.ttl_s * SECOND_NS), operation)
+            life = Lifetime(key, name, _ttl_ns(elected.ttl_s), operation)
             return Hold(key, process, elected.id, elected.term, life)
         granted = self._history.value(answer, _Granted)
         name = f"lock {show(key)} of {_who(process, '', granted.token)}"
-        life = Lifetime(key, name, int(granted.ttl_s * SECOND_NS), operation)
+        life = Lifetime(key, name, _ttl_ns(granted.ttl_s), operation)
         return Hold(key, process, "", granted.token, life, ended=granted.ended)
 
     def _used(self, hold: Hold, operation: Operation, answer: Op | None) -> None:

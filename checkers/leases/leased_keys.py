@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, first_of_each, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS, Lifetime, QuietPeriods, contradictions, kept_promises
 from kingslayer.checkers.words import seconds, show
@@ -63,8 +64,8 @@ class LeasedKeys:
 
     name = "honest leases"
 
-    def __init__(self, *, late_s: float) -> None:
-        self._late_ns = int(late_s * 1e9)
+    def __init__(self, *, late_s: float, features: Features = FULL) -> None:
+        self._late_ns, self._features = int(late_s * 1e9), features
 
     def check(self, history: History) -> Verdict:
         """Decide every lease; report the first anomaly of each.
@@ -72,11 +73,12 @@ class LeasedKeys:
         Raises:
             HistoryError: events do not pair, or an operation's value is not as described.
         """
+        is_final = "final_expiry" in self._features
         quiet, leases = QuietPeriods(history), list(_leases(history))
         found: list[Finding] = []
         for lease in leases:
-            found += [*contradictions(lease.life, quiet, self._late_ns), *lease.invented]
-        proved = kept_promises("key", (lease.life for lease in leases))
+            found += [*contradictions(lease.life, quiet, self._late_ns, is_final=is_final), *lease.invented]
+        proved = kept_promises("key" if "attach" in self._features else "grant", (lease.life for lease in leases))
         return verdict_of(self.name, first_of_each(found, "key"), engine=ENGINE, proved=proved)
 
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -34,6 +34,8 @@ CLOCKS_AGREE: Final = 0.01
 """Two clocks differ by at most this share of the time that they measure."""
 
 SECOND_NS: Final = 1_000_000_000
+UNLIMITED_NS: Final = 1 << 61
+"""The time to live of a hold that never expires."""
 
 BEGIN: Final = attrgetter("begin_ns")
 END: Final = attrgetter("end_ns")
@@ -72,6 +74,7 @@ class Lifetime:
         gone: operations, of any client, whose answer says that the lease had ended.
         releases: operations that may have ended the lease.
         released: those of `releases` that were acknowledged.
+        connected_ns: if the lease ends with its client's connection, until when that certainly was open.
     """
 
     key: Any
@@ -84,6 +87,7 @@ class Lifetime:
     gone: list[Operation] = field(default_factory=list)
     releases: list[Operation] = field(default_factory=list)
     released: list[Operation] = field(default_factory=list)
+    connected_ns: int = NEVER_COMPLETES
 
     @property
     def renewals(self) -> list[Operation]:
@@ -93,7 +97,7 @@ class Lifetime:
     @property
     def ttl(self) -> str:
         """The time to live, for messages."""
-        return f"{self.ttl_ns / SECOND_NS:g} s"
+        return "an unlimited time" if self.ttl_ns == UNLIMITED_NS else f"{self.ttl_ns / SECOND_NS:g} s"
 
     @property
     def was_seen_to_expire(self) -> bool:
@@ -102,7 +106,7 @@ class Lifetime:
 
     def exists_until_ns(self, renewal: Operation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
-        return renewal.begin_ns + int(self.ttl_ns * (1 - CLOCKS_AGREE))
+        return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns * (1 - CLOCKS_AGREE)))
 
     def certain(self) -> Certain:
         """Return until when the client that got the lease certainly held it.
@@ -117,6 +121,8 @@ class Lifetime:
         """
         evidence = max([self.granted, *self.renewed], key=BEGIN)
         until_ns, why = self.exists_until_ns(evidence), f"until its lease of {self.ttl} expired, at {{}} or later"
+        if until_ns == self.connected_ns:
+            why = "until {} at least"
         if self.seen and (seen := max(self.seen, key=BEGIN)).begin_ns > until_ns:
             evidence, until_ns, why = seen, seen.begin_ns, "until {} at least, as a later answer shows"
         proof: tuple[Operation, ...] = (evidence,)
@@ -150,6 +156,13 @@ class QuietPeriods:
         before = bisect_right(self._begins, time_ns)
         return self._ends[before - 1] if before else 0
 
+    def until_ns(self, time_ns: int) -> int:
+        """Return when the quiet period around a time ends; the time itself if it is in none."""
+        if self.since_ns(time_ns) > time_ns:
+            return time_ns
+        after = bisect_right(self._begins, time_ns)
+        return self._begins[after] if after < len(self._begins) else NEVER_COMPLETES
+
 
 def _new_terms(history: History) -> Iterable[int]:
     """Yield the time at which a node first reported each new term."""
@@ -162,16 +175,20 @@ def _new_terms(history: History) -> Iterable[int]:
                 yield op.time
 
 
-def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int) -> list[Finding]:
+def contradictions(life: Lifetime, quiet: QuietPeriods, late_ns: int, *, is_final: bool = True) -> list[Finding]:
     """Return the anomalies of a lease.
 
     Args:
         life: the lease.
         quiet: the times in which nothing delays the lease's end.
         late_ns: the service may end a lease this much later than its TTL.
+        is_final: False if a lease that has expired may be renewed.
     """
     early = _ended_early(life)
-    found = (early and _lost(life, *early), _revived(life, early), _late(life, quiet, late_ns))
+    if not is_final:
+        found = [early and _lost(life, *early), _revived(replace(life, gone=[]), None)]
+        return [finding for finding in found if finding]
+    found = [early and _lost(life, *early), _revived(life, early), _late(life, quiet, late_ns)]
     return [finding for finding in found if finding]
 
 

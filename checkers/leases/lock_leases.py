@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, CertainHold, Hold, holds
 from kingslayer.checkers.leases.lifetimes import Certain, QuietPeriods, contradictions, kept_promises
@@ -46,8 +47,8 @@ class LockLeases:
 
     name = "honest leases"
 
-    def __init__(self, *, late_s: float) -> None:
-        self._late_ns = int(late_s * 1e9)
+    def __init__(self, *, late_s: float, features: Features = FULL) -> None:
+        self._late_ns, self._features = int(late_s * 1e9), features
 
     def check(self, history: History) -> Verdict:
         """Decide every grant; report the first anomaly of each kind and lock.
@@ -55,12 +56,17 @@ class LockLeases:
         Raises:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
-        quiet, locks = QuietPeriods(history), holds(history, LOCKS).values()
+        is_final = "final_expiry" in self._features
+        quiet, locks = QuietPeriods(history), holds(history, LOCKS, self._features).values()
         found = [
             finding
             for held in locks
             for finding in (
-                *(finding for hold in held for finding in contradictions(hold.life, quiet, self._late_ns)),
+                *(
+                    finding
+                    for hold in held
+                    for finding in contradictions(hold.life, quiet, self._late_ns, is_final=is_final)
+                ),
                 *_expired_grants(held),
                 *_early_grants(held),
             )

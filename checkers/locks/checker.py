@@ -6,6 +6,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, Hold, both_held, certain_holds, holds, overlaps
 from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
@@ -31,7 +32,8 @@ class MutualExclusion:
     A valid verdict reports writes that no lock with a TTL can prevent: see unsafe_writes.py.
 
     Cannot detect: two holders, of whom one learned of its grant only after its TTL was over; a double grant to a client
-    whose acquire has an unknown outcome.
+    whose acquire has an unknown outcome. If locks end with their connection: a double grant during a fault, unless a
+    later answer confirms the first holder.
 
     Cost: O(n log n), sorting.
 
@@ -42,13 +44,16 @@ class MutualExclusion:
 
     name = "mutual exclusion"
 
+    def __init__(self, features: Features = FULL) -> None:
+        self._features = features
+
     def check(self, history: History) -> Verdict:
         """Decide every lock; report the first anomaly of each kind and lock.
 
         Raises:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
-        locks = holds(history, LOCKS).values()
+        locks = holds(history, LOCKS, self._features).values()
         found = [
             finding for held in locks for finding in (*_double_grants(held), *wrong_tokens(held), *_stale_writes(held))
         ]

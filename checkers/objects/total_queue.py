@@ -39,6 +39,7 @@ class TotalQueue(ObjectChecker):
     fs = ("enqueue", "dequeue", DRAIN)
     engine = "counts"
     proved = "Each value that was enqueued came out at least once, and nothing else came out."
+    _may_take = False
 
     def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
         """Return the first anomaly of a queue, or None.
@@ -73,12 +74,40 @@ class TotalQueue(ObjectChecker):
                 "which no client found empty afterwards; end the history with a drain"
             )
         if len(lost) <= len(item.of("dequeue", certain=False)) or np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
+            if self._may_take and not np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
+                return None
             raise NotEligible(
                 f"{value} was never returned, but a dequeue or a drain of unknown outcome may have taken it"
             )
         summary = f"{item.did(lost[0])}, and {item.process(last)} found the queue empty later, but it never came out"
         more = f". In all, {len(lost):,} values never came out" if len(lost) > 1 else ""
         return item.finding("lost element", f"{summary}{more}", [lost[0], last])
+
+
+class AtMostOnceQueue(TotalQueue):
+    """A queue that hands each value out once, also if the answer never arrives.
+
+    Detects: what TotalQueue detects, and "dequeued twice".
+
+    Cannot detect: as many lost values as there are dequeues of unknown outcome.
+
+    Cost: linear.
+
+    Why it is sound: as for TotalQueue. Each value is enqueued once, so a second delivery is a repetition.
+    """
+
+    proved = "No value came out twice, and no more are missing than dequeues of unknown outcome may have taken."
+    _may_take = True
+
+    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+        """See TotalQueue."""
+        first: dict[Any, int] = {}
+        for value, at in _removed(item):
+            if (before := first.get(name_of(value))) is not None:
+                summary = f"{item.process(before)} dequeued {show(value)}, and so did {item.process(at)}"
+                return item.finding("dequeued twice", summary, [before, at])
+            first[name_of(value)] = at
+        return super().decide(item, budget)
 
 
 def _removed(item: Object) -> Iterator[tuple[Any, int]]:

@@ -10,14 +10,18 @@ import msgspec
 from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
+from kingslayer.checkers.leases.connections import DISCONNECT
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import Op
 
-FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal")
+FS: Final = ("submit", "claim", "complete", "fail", "status", "offer", "steal", "heartbeat")
 ENDS: Final = ("complete", "fail", "offer", "steal")
 """The operations that end a claim. Each of them names the claim by its epoch."""
+UNNAMED: Final = "#"
+"""Begins the name of a task that only the server's id identifies, because its submit had no answer."""
 
 
 class Request(msgspec.Struct, frozen=True, gc=False):
@@ -99,7 +103,8 @@ class TaskOp(msgspec.Struct, frozen=True, gc=False):
     @property
     def granted(self) -> str:
         """What it granted, for messages: "granted to w3 at epoch 2 (claim from 0.10 s to 0.12 s)"."""
-        return f"granted to {self.new_holder} at epoch {self.epoch} ({self.f} {self.span})"
+        epoch = "" if self.epoch == UNNUMBERED else f" at epoch {self.epoch}"
+        return f"granted to {self.new_holder}{epoch} ({self.f} {self.span})"
 
 
 @dataclass(slots=True)
@@ -113,6 +118,7 @@ class TaskLog:
         ends: the operations that end a claim, of any outcome.
         unknown_claims: the claims of this very task that have an unknown outcome.
         statuses: the statuses that succeeded.
+        heartbeats: of any outcome.
     """
 
     id: Any
@@ -121,6 +127,7 @@ class TaskLog:
     ends: list[TaskOp] = field(default_factory=list)
     unknown_claims: list[TaskOp] = field(default_factory=list)
     statuses: list[TaskOp] = field(default_factory=list)
+    heartbeats: list[TaskOp] = field(default_factory=list)
 
     @property
     def task(self) -> Task | None:
@@ -154,9 +161,11 @@ class TaskHistory:
         self.open_claims: list[TaskOp] = []
         self.refused: list[tuple[Any, TaskOp]] = []
         for operation in history.operations():
+            if operation.invocation.f == DISCONNECT:
+                continue
             op = _read(history, operation)
-            if op.possible or op.found_none or op.f in ENDS:
-                self._add(operation.invocation.key, op)
+            if op.possible or op.found_none or op.f in (*ENDS, "heartbeat"):
+                self._add(op.task.id if op.task else operation.invocation.key, op)
 
     @cached_property
     def unknown_open_claims(self) -> list[int]:
@@ -181,6 +190,8 @@ class TaskHistory:
         elif op.f == "status":
             if op.succeeded:
                 log.statuses.append(op)
+        elif op.f == "heartbeat":
+            log.heartbeats.append(op)
         else:
             log.ends.append(op)
             if op.claim is not None:
@@ -199,7 +210,7 @@ def _read(history: History, operation: Operation) -> TaskOp:
     request = task = claim = status = None
     if f not in FS:
         raise _malformed(history, invocation, "is not an operation of the task-claim workload")
-    if not isinstance(key, str) and not (f == "claim" and key is None):
+    if not isinstance(key, str) and not (f in ("claim", "submit") and key is None):
         raise _malformed(history, invocation, f"must have the name of a task as its key, but has {key!r}")
     if f == "submit":
         task = history.value(invocation, Task)

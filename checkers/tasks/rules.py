@@ -109,7 +109,9 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
         kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
         if first.end < op.begin:
             summary = f"{_accepted(log, op)}, although the task had been {first.granted}"
-            yield Finding(kind, summary, events_of(first, op), log.id)
+            done = [end for end in log.ends if end.succeeded and end.f == "complete" and end.ended_epoch == first.epoch]
+            before = [end for end in done if end.end < op.end]
+            yield Finding(kind, summary, events_of(first, *before, op), log.id)
         elif op.claim is not None and between.epoch < op.epoch:
             meanwhile = f"although the task had been {between.granted} in between"
             summary = f"{_accepted(log, op)}, which led to epoch {op.epoch}, {meanwhile}"

@@ -71,6 +71,7 @@ class Calls:
 
     def __init__(self, name: str, nodes: Sequence[str] = ("n1",), info: SystemInfo | None = None) -> None:
         self.info = info or SystemInfo()
+        self.features = self.info.features_of(name)
         self.followed: set[str] = set()
         self.last = "open"
         self._exchanges: dict[str, Sequence[str]] = {}
@@ -81,6 +82,15 @@ class Calls:
         self.mistakes: dict[str, list[Mistake]] = {}
         self.proved: list[str] = []
         self.skipped: list[str] = []
+
+    def has(self, method: str) -> bool:
+        """Return whether the service has a method."""
+        return self.features.has_method(self.kind, method)
+
+    async def expect(self, method: str, facet: Any, *args: Any, returns: Any, after: str) -> None:
+        """Call a method if the service has it, and compare its answer. It raises what `call` does."""
+        if self.has(method):
+            self.equal(method, await self.call(method, facet, *args), returns, after)
 
     async def open(self, make: Callable[[], Facet]) -> Any:
         """Make a facet and open it.

@@ -9,7 +9,9 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Put, Range, Task
+from kingslayer.api.features import Features
 from kingslayer.harness.trial.lost_messages import Invoke
+from kingslayer.workloads.task_client import plain_task
 
 TTL_S: Final = 10.0
 """How long a lock, a leadership or a lease lasts."""
@@ -224,3 +226,25 @@ CHANGES: Final[Mapping[str, Changes]] = {
     ),
 }
 """By name of the facet."""
+
+
+def changes_of(kind: str, features: Features) -> Changes:
+    """Return the changes of a facet. Without a method that shows a change, nothing can be proved about it."""
+    changes = CHANGES[kind]
+    if kind == "tasks" and not features.is_full(kind):
+        submit = Change("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)
+        is_visible = "status" in features and "server_ids" not in features
+        return Changes(
+            "submit", lambda tasks: tasks.submit(plain_task(_word(), TTL_S)), (submit,) if is_visible else ()
+        )
+    if features.has_method(kind, changes.look) and not features.needs_connection and (features.ttl_s or TTL_S) >= TTL_S:
+        return changes
+    return {
+        "lock": Changes("acquire", lambda lock: lock.acquire(_word(), TTL_S), ()),
+        "election": Changes("campaign", lambda election: election.campaign(_word(), _word(), TTL_S), ()),
+        "leases": Changes("grant", lambda leases: leases.grant(TTL_S), ()),
+    }.get(kind, changes)
+
+
+async def _has_status(tasks: Any, text: str) -> bool:
+    return await tasks.status(text) is not None

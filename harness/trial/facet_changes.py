@@ -8,7 +8,7 @@ from contextlib import suppress
 from kingslayer.api.errors import OpError, describe
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped
-from kingslayer.harness.trial.changes import CHANGES, Change, Changes
+from kingslayer.harness.trial.changes import Change, Changes, changes_of
 from kingslayer.harness.trial.lost_messages import Broken
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, Proof, Unprovable
@@ -26,7 +26,7 @@ async def prove(
         hang_s: how long replies are missing.
         settle_s: how long a client may take to get replies again.
     """
-    changes = CHANGES[calls.kind]
+    changes = changes_of(calls.kind, calls.features)
     if not changes.all:
         calls.skipped.append(
             f"could not check that requests are sent only once: there is no such check for {calls.kind}"

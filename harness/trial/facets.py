@@ -13,6 +13,7 @@ from kingslayer.api.errors import Definite
 from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
 from kingslayer.api.plain_values import plain
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
+from kingslayer.workloads.task_client import plain_task
 
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10
@@ -62,16 +63,18 @@ async def try_lock(calls: Calls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
     one, two = await calls.open(make), await calls.open(make)
     grant = await calls.call("acquire", one, calls.key, TTL_S)
-    calls.equal("is_held", await calls.call("is_held", one, grant), True, "for a new grant")
-    calls.equal("extend", await calls.call("extend", one, grant, TTL_S), True, "for a new grant")
-    await calls.refuse("try_acquire", two, calls.key, TTL_S, because="another client held the lock")
-    calls.equal("release", await calls.call("release", one, grant), True, "for a valid grant")
-    calls.equal("is_held", await calls.call("is_held", one, grant), False, "after the lock was given back")
-    other = await calls.call("try_acquire", two, calls.key, TTL_S)
-    calls.require("try_acquire", other.id != grant.id, f"gave two clients the same id {grant.id!r}")
+    await calls.expect("is_held", one, grant, returns=True, after="for a new grant")
+    await calls.expect("extend", one, grant, TTL_S, returns=True, after="for a new grant")
+    take = "try_acquire" if calls.has("try_acquire") else "acquire"
+    if calls.has("try_acquire"):
+        await calls.refuse("try_acquire", two, calls.key, TTL_S, because="another client held the lock")
+    await calls.expect("release", one, grant, returns=True, after="for a valid grant")
+    await calls.expect("is_held", one, grant, returns=False, after="after the lock was given back")
+    other = await calls.call(take, two, calls.key, TTL_S)
+    calls.require(take, other.id != grant.id, f"gave two clients the same id {grant.id!r}")
     if grant.token is not None:
         grew = other.token is not None and other.token > grant.token
-        calls.require("try_acquire", grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
+        calls.require(take, grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
     await calls.call("release", two, other)
     await calls.call("close", one)
     await calls.call("close", two)
@@ -82,16 +85,24 @@ async def try_election(calls: Calls, make: Make) -> None:
     one = await calls.open(make)
     won = await calls.call("campaign", one, calls.key, "one", TTL_S)
     calls.equal("campaign", won.id, "one", 'as the id of the candidate "one"')
-    calls.equal("leader", await calls.call("leader", one, calls.key), won, "while it led")
-    with calls.noting("watch"):
-        async with asyncio.timeout(CALL_S):
-            event = await anext(aiter(one.watch(calls.key)))
-        calls.equal("watch", event.leadership, won, "first, while it led")
-    calls.equal("renew", await calls.call("renew", one, calls.key, won), True, "while it led")
-    calls.equal("resign", await calls.call("resign", one, calls.key, won), True, "while it led")
-    calls.equal("leader", await calls.call("leader", one, calls.key), None, "after the leader had resigned")
+    await calls.expect("leader", one, calls.key, returns=won, after="while it led")
+    if calls.has("watch"):
+        with calls.noting("watch"):
+            async with asyncio.timeout(CALL_S):
+                event = await anext(aiter(one.watch(calls.key)))
+            calls.equal("watch", event.leadership, won, "first, while it led")
+    await calls.expect("renew", one, calls.key, won, returns=True, after="while it led")
+    if not calls.has("resign"):
+        await calls.call("close", one)
+        return
+    await calls.expect("resign", one, calls.key, won, returns=True, after="while it led")
+    await calls.expect("leader", one, calls.key, returns=None, after="after the leader had resigned")
     after = await calls.call("campaign", one, calls.key, "two", TTL_S)
-    calls.require("campaign", after.term > won.term, f"returned term {after.term} after {won.term}: terms must grow")
+    calls.require(
+        "campaign",
+        after.term > won.term or "terms" not in calls.features,
+        f"returned term {after.term} after {won.term}: terms must grow",
+    )
     await calls.call("resign", one, calls.key, after)
     await calls.call("close", one)
 
@@ -101,12 +112,16 @@ async def try_leases(calls: Calls, make: Make) -> None:
     one = await calls.open(make)
     lease, other = await calls.call("grant", one, TTL_S), await calls.call("grant", one, TTL_S)
     calls.require("grant", lease.id != other.id, f"gave two leases the same id {lease.id!r}")
-    await calls.call("attach", one, "try", 1, lease.id)
-    calls.equal("read", await calls.call("read", one, "try"), 1, "after 1 was attached to a lease")
-    calls.equal("keep_alive", await calls.call("keep_alive", one, lease.id), True, "for a valid lease")
-    calls.equal("revoke", await calls.call("revoke", one, lease.id), True, "for a valid lease")
-    calls.equal("read", await calls.call("read", one, "try"), None, "after the lease of the key had ended")
-    calls.equal("keep_alive", await calls.call("keep_alive", one, lease.id), False, "for a lease that had ended")
+    if calls.has("attach"):
+        await calls.call("attach", one, "try", 1, lease.id)
+    await calls.expect("read", one, "try", returns=1, after="after 1 was attached to a lease")
+    await calls.expect("keep_alive", one, lease.id, returns=True, after="for a valid lease")
+    if not calls.has("revoke"):
+        await calls.call("close", one)
+        return
+    await calls.expect("revoke", one, lease.id, returns=True, after="for a valid lease")
+    await calls.expect("read", one, "try", returns=None, after="after the lease of the key had ended")
+    await calls.expect("keep_alive", one, lease.id, returns=False, after="for a lease that had ended")
     await calls.call("revoke", one, other.id)
     await calls.call("close", one)
 
@@ -142,12 +157,18 @@ class StoresNothing(Exception):
 async def try_tasks(calls: Calls, make: Make) -> None:
     """Hand a task from worker to worker, and complete it; let another one fail."""
     one = await calls.open(make)
+    if not calls.features.is_full("tasks"):
+        await _try_plain_tasks(calls, one)
+        return
     await calls.call("submit", one, Task("try 1", timeout_s=TTL_S, retries_max=3))
-    await calls.refuse("submit", one, Task("try 1"), because="there was a task with this id")
+    with calls.noting("submit"), suppress(Definite):  # a service may refuse the same id, or ignore it
+        await one.submit(Task("try 1"))
     calls.equal("status", await _state(calls, one), "submitted", "as the state of a new task")
     claim = await calls.call("claim", one, "w1", [], "try 1")
     calls.equal("claim", (claim.task, claim.worker), ("try 1", "w1"), "as the task and its worker")
     calls.equal("status", await _state(calls, one), "claimed", "as the state of a claimed task")
+    if calls.has("heartbeat"):
+        await calls.call("heartbeat", one, claim)
     offered = await calls.call("offer", one, claim, "w2")
     stolen = await calls.call("steal", one, offered, "w3", [])
     for method, before, after in (("offer", claim, offered), ("steal", offered, stolen)):
@@ -159,8 +180,37 @@ async def try_tasks(calls: Calls, make: Make) -> None:
     await calls.call("close", one)
 
 
-async def _state(calls: Calls, tasks: Any) -> str | None:
-    status = await calls.call("status", tasks, "try 1")
+async def _try_plain_tasks(calls: Calls, one: Any) -> None:
+    for end in filter(calls.has, ("complete", "fail")):
+        name = f"try-{end}"
+        chosen = await calls.call("submit", one, plain_task(name, TTL_S))
+        known_as = chosen if "server_ids" in calls.features else name
+        if calls.has("status"):
+            calls.equal("status", await _state(calls, one, known_as), "submitted", "as the state of a new task")
+        for _ in range(LOOKS_MAX + 2 * len(calls.nodes)):  # earlier calls have left tasks
+            claim = await calls.call("claim", one, "w1", [], None, although=f"no claim had returned the task {name}")
+            if claim.task in (name, str(known_as)):
+                break
+            await calls.call("complete", one, claim, 7)
+        if calls.has("heartbeat"):
+            await calls.call("heartbeat", one, claim)
+        if calls.has("offer"):
+            claim = await calls.call("offer", one, claim, "w2")
+        if calls.has("steal"):
+            claim = await calls.call("steal", one, claim, "w3", [])
+        await calls.call(end, one, claim, 7 if end == "complete" else "it failed")
+        if end == "complete" and calls.has("status"):
+            calls.equal(
+                "status",
+                await _state(calls, one, known_as) or "completed",
+                "completed",
+                "as the state of a completed task",
+            )
+    await calls.call("close", one)
+
+
+async def _state(calls: Calls, tasks: Any, task: str = "try 1") -> str | None:
+    status = await calls.call("status", tasks, task)
     return None if status is None else str(status.state)
 
 
@@ -217,7 +267,7 @@ async def try_queue(calls: Calls, make: Make) -> None:
             break
         await asyncio.sleep(LOOK_S)
     calls.equal("dequeue", value, 7, "after 7 was enqueued")
-    if value is not None:
+    if value is not None and calls.has("acknowledge"):
         await calls.call("acknowledge", one)
         for _ in range(LOOKS_MAX):  # a value that was not acknowledged comes again within two seconds
             if await calls.call("dequeue", one) is not None:

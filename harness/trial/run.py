@@ -120,7 +120,9 @@ async def _boot(cluster: Cluster, observer: Observer) -> bool:
 async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[str, Answers]]:
     """Return the node that serves most facets, the leader if possible; and by facet how all nodes answered."""
     answers = {
-        name: await ask_all(kind, partial(_client, name, cluster, config), cluster.names)
+        name: await ask_all(
+            kind, partial(_client, name, cluster, config), cluster.names, cluster.info.features_of(name)
+        )
         for name in _varieties(cluster)
         if (kind := name.partition("=")[0]) in PROTOCOLS and len(cluster.names) > 1
     }
@@ -158,7 +160,11 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
         except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart
             what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
             calls.require(calls.last, False, what)
-    missing = [method for method in methods(calls.kind, has_cas=calls.info.has_cas) if method not in calls.mistakes]
+    missing = [
+        method
+        for method in methods(calls.kind, has_cas=calls.info.has_cas, features=calls.features)
+        if method not in calls.mistakes
+    ]
     if missing:
         calls.skipped.append(f"{', '.join(missing)}: not called, because an earlier call failed")
 

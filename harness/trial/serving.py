@@ -8,9 +8,10 @@ from typing import Final
 
 from kingslayer.api.errors import NotLeader, OpError, describe, is_unexpected
 from kingslayer.api.facets import Facet
+from kingslayer.api.features import FULL, Features
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.trial.calls import CALL_S, Calls, closing
-from kingslayer.harness.trial.changes import CHANGES
+from kingslayer.harness.trial.changes import changes_of
 
 POLL_S: Final = 0.2
 
@@ -18,7 +19,7 @@ Answers = Mapping[str, BaseException | None]
 """By node, what a change raised there; None if it was made."""
 
 
-async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str]) -> Answers:
+async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str], features: Features = FULL) -> Answers:
     """Make a change through each node. While all nodes refuse, repeat that for up to CALL_S.
 
     Args:
@@ -29,19 +30,19 @@ async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str])
     loop = asyncio.get_running_loop()
     end_s = loop.time() + CALL_S
     while True:
-        raised = await asyncio.gather(*(_ask(kind, make, node) for node in nodes))
+        raised = await asyncio.gather(*(_ask(kind, make, node, features) for node in nodes))
         if loop.time() >= end_s or any(error is None or is_unexpected(error) for error in raised):
             break
         await asyncio.sleep(POLL_S)
     answers = dict(zip(nodes, raised, strict=True))
     for node, error in answers.items():
         if isinstance(error, OpError) and not isinstance(error, NotLeader):  # the changes may have been in conflict
-            answers[node] = await _ask(kind, make, node)
+            answers[node] = await _ask(kind, make, node, features)
     return answers
 
 
-async def _ask(kind: str, make: Callable[[str], Facet], node: str) -> BaseException | None:
-    changes = CHANGES[kind]
+async def _ask(kind: str, make: Callable[[str], Facet], node: str, features: Features) -> BaseException | None:
+    changes = changes_of(kind, features)
     async with closing(make) as connect:
         try:
             async with asyncio.timeout(CALL_S):

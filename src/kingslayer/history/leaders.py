@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from kingslayer.api.capabilities import NodeStatus
+from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.history.history import History
 from kingslayer.history.op import STATUS, Op
 
@@ -145,13 +146,13 @@ def of_nodes(told: Iterable[Status]) -> list[Sighting]:
 
 
 class _Answer(msgspec.Struct):
-    """The leader and its term in an answer of an election; both are None where nobody leads."""
+    """The leader and its term in an answer of an election; the term is null if the service has none."""
 
     id: str | None = None
-    term: int | None = None
+    term: int | msgspec.UnsetType | None = msgspec.UNSET
 
     def __post_init__(self) -> None:
-        if (self.id is None) != (self.term is None):
+        if self.term is not None and (self.id is None) != (self.term is msgspec.UNSET):
             raise ValueError("give both the leader's id and its term, or neither")
 
 
@@ -174,7 +175,7 @@ def of_clients(history: History) -> list[Sighting]:
         found += [
             Sighting(
                 election=operation.invocation.key,
-                term=answer.term,
+                term=answer.term if isinstance(answer.term, int) else UNNUMBERED,
                 leader=answer.id,
                 observer=f"process {done.process}",
                 itself=done.f == CAMPAIGN,
@@ -184,7 +185,7 @@ def of_clients(history: History) -> list[Sighting]:
                 events=events,
             )
             for answer in told
-            if answer.id is not None and answer.term is not None
+            if answer.id is not None
         ]
     return found
 
@@ -198,7 +199,7 @@ def term_leaders(history: History) -> tuple[TermLeader, ...]:
     seen: dict[tuple[str, int, str], list[Sighting]] = {}
     # without any campaign, a watch belongs to another workload
     elections = of_clients(history) if CAMPAIGN in history.columns.fs else []
-    for sighting in (*of_nodes(statuses(history)), *elections):
+    for sighting in (*of_nodes(statuses(history)), *(each for each in elections if each.term != UNNUMBERED)):
         place = "" if sighting.election is None else repr(sighting.election)
         seen.setdefault((place, sighting.term, sighting.leader), []).append(sighting)
     return tuple(

@@ -1,0 +1,93 @@
+"""Claims as holds: how long each worker certainly had its task, without any help from epochs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from kingslayer.api.facet_values import UNNUMBERED
+from kingslayer.api.features import Features
+from kingslayer.checkers.leases.connections import Connections
+from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, SECOND_NS, UNLIMITED_NS
+from kingslayer.checkers.locks.holders import Disturbance, Hold
+from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
+from kingslayer.history.history import NEVER_COMPLETES, History
+
+
+@dataclass(slots=True, kw_only=True)
+class ClaimHold(Hold):
+    """A granted claim.
+
+    Attributes:
+        reports: the heartbeats, completions, failures, offers and steals that name it, by invocation.
+        promised_ns: until when the timeout and the timely heartbeats promise it.
+        renewals: those heartbeats.
+        confirmation: the last accepted report, if only the owner's reports are accepted.
+    """
+
+    op: TaskOp
+    reports: list[TaskOp] = field(default_factory=list)
+    promised_ns: int = 0
+    renewals: list[TaskOp] = field(default_factory=list)
+    confirmation: TaskOp | None = None
+
+    @property
+    def ends(self) -> list[TaskOp]:
+        """The reports that may have ended it."""
+        return [op for op in self.reports if op.possible and op.f != "heartbeat"]
+
+
+class ClaimReader:
+    """Reads the claims of a service whose claims last for at least `timeout_s`."""
+
+    def __init__(self, history: History, features: Features, timeout_s: float) -> None:
+        self._features = features
+        self._length_ns = int(timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS) if features.expires else UNLIMITED_NS
+        self._connections = Connections(history) if features.needs_connection else None
+
+    def holds(self, log: TaskLog) -> list[ClaimHold]:
+        """Return the claims of a task by invocation. A report is about its worker's last claim."""
+        holds = [ClaimHold(op.operation, 0, op=op) for op in log.grants]
+        by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
+        for hold in holds:
+            if earlier := by_worker[hold.op.new_holder]:  # the service may have returned the same claim again
+                earlier[-1].alive_ns = hold.op.begin
+            earlier.append(hold)
+        for op in sorted([*log.ends, *log.heartbeats], key=lambda op: op.operation.row):
+            assert op.request is not None
+            for hold in reversed(by_worker[op.request.worker]):
+                if hold.grant.row < op.operation.row and hold.op.epoch in (UNNUMBERED, op.ended_epoch):
+                    hold.reports.append(op)
+                    break
+        for hold in holds:
+            self._promise(hold)
+            self._end(hold)
+        if "owner_check" not in self._features:
+            Disturbance(holds).assume_the_worst()
+        return holds
+
+    def _promise(self, hold: ClaimHold) -> None:
+        hold.promised_ns = self._lasts_until_ns(hold.op)
+        for op in hold.reports:
+            if op.succeeded and op.f == "heartbeat" and op.end < hold.promised_ns:
+                hold.promised_ns = self._lasts_until_ns(op)
+                hold.renewals.append(op)
+            if op.succeeded and "owner_check" in self._features:
+                hold.confirmation = op
+
+    def _lasts_until_ns(self, op: TaskOp) -> int:
+        open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
+        return min(op.begin + self._length_ns, open_ns)
+
+    def _end(self, hold: ClaimHold) -> None:
+        hold.expiry_ns = max(hold.promised_ns, hold.confirmation.begin if hold.confirmation else 0)
+        if not (ends := hold.ends):
+            return
+        first = ends[0]
+        if first is hold.confirmation:
+            hold.expiry_ns = NEVER_COMPLETES
+        hold.retries = [op.operation for op in ends[1:]]
+        if first.f != "complete" or ("final_completion" in self._features and first.end <= hold.expiry_ns):
+            hold.ending = first.operation
+        else:  # such a completion proves nothing, and frees nobody else's task
+            hold.expiry_ns = min(hold.expiry_ns, first.begin)

@@ -1,0 +1,228 @@
+"""The checker of task queues that have only some of the optional parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from msgspec import UNSET
+
+from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.features import Features
+from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
+from kingslayer.checkers.locks.holders import conflicts
+from kingslayer.checkers.tasks import rules
+from kingslayer.checkers.tasks.choice import wrong_choices
+from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
+from kingslayer.checkers.tasks.operations import UNNAMED, TaskHistory, TaskLog, TaskOp
+from kingslayer.checkers.words import show
+from kingslayer.history import checks
+from kingslayer.history.history import History
+from kingslayer.history.op import freeze
+from kingslayer.history.verdict import Held, Verdict
+
+SHORTEST_S: Final = 0.25
+"""If a description gives no timeout, an anomaly assumes only that claims last this long."""
+
+_BY_DESIGN: Final = {
+    "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
+    "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
+    "completed twice": 'answers a former owner with success, state without = ["owner_check"]',
+    "priority inversion": "takes the smallest number first, send {task.rank} as the priority",
+}
+
+
+@dataclass(frozen=True)
+class PlainClaims:
+    """One worker at a time has each task, and a completed task stays completed. It needs no epochs.
+
+    Detects: "double claim", "claimed after its completion", "phantom task", and "lost early": a worker is refused while
+    its claim is valid. With `owner_check`: "stale completion accepted", "stale claim accepted" and "completed twice".
+    At most once: "job ran twice". With the other optional parts, their anomalies; see Claims.
+
+    Cannot detect: lost tasks, which Redelivery finds. Without `owner_check`: a double claim while the failure of a
+    former owner may have arrived. With `retries`: too many retries after timeouts, which many queues do not count.
+
+    Cost: O(n log n), and quadratic in the claims and statuses of one task.
+
+    Why it is sound: holds conflict as in OneHolder. A claim lasts for its timeout from when it, or a heartbeat that
+    returned in time, was *sent*; it may end once an operation that ends it is invoked, or its connection may have
+    closed. A service that checks owners accepts a report only if no other claim came in between. Otherwise a completion
+    counts only if it returned while the claim was certain.
+
+    Args:
+        timeout_s: of a claim.
+        is_guess: the description does not give that timeout. A conflict that rests on it makes the verdict unknown.
+    """
+
+    features: Features
+    timeout_s: float
+    is_guess: bool = False
+    name = "claims"
+
+    def check(self, history: History) -> Verdict:
+        """Report the first anomaly of each task.
+
+        Raises:
+            HistoryError: as for Claims.
+        """
+        tasks = TaskHistory(history)
+        found = self._findings(history, tasks, SHORTEST_S if self.is_guess else self.timeout_s)
+        results = self._evidence(tasks)
+        for doubt in self._findings(history, tasks, self.timeout_s)[:1] if self.is_guess else ():
+            why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
+            results.append(checks.not_checked(self.name, why))
+        hints = dict.fromkeys(f"if the service {_BY_DESIGN[each.kind]}" for each in found if each.kind in _BY_DESIGN)
+        proved = "Each task was claimed by one worker at a time." if "exclusion" in self.features else ""
+        return verdict_of(self.name, found, engine="certain holds", proved=proved, reasons=hints, checks=results)
+
+    def _evidence(self, tasks: TaskHistory) -> list[checks.Check]:
+        logs = tasks.logs.values()
+        found = [checks.passed(self.name, completed_tasks=sum(log.completion is not None for log in logs))]
+        if "owner_check" in self.features and self.features.expires and not self.features.is_at_most_once:
+            late = sum(_is_refusal(op) for log in logs if len(log.grants) > 1 for op in (*log.ends, *log.heartbeats))
+            why = "no worker reported on a task that another one had claimed since"
+            found.append(checks.passed("owner_check", refusals=late) if late else checks.gap("owner_check", why))
+        return found
+
+    def _findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
+        reader = ClaimReader(history, self.features, timeout_s)
+        logs = (log for log in tasks.logs.values() if not log.id.startswith(TRIAL_PREFIX))
+        found = [finding for log in logs for finding in self._of_task(log, reader.holds(log))]
+        if "priorities" in self.features:  # an empty answer proves nothing: a claim may lose a race
+            found += [finding for finding in wrong_choices(tasks) if finding.kind == "priority inversion"]
+        return first_of_each(found, "key")
+
+    def _of_task(self, log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+        features = self.features
+        if not log.id.startswith(UNNAMED):
+            yield from rules.submitted_once(log)
+        yield from _after_completion(log, holds)
+        if "exclusion" in features:
+            for first, second in conflicts(holds):
+                assert isinstance(first, ClaimHold)
+                assert isinstance(second, ClaimHold)
+                yield _conflict(log, first, second)
+            yield from _lost_early(log, holds if "owner_check" in features else holds[:1] * (len(holds) == 1))
+        if features.is_at_most_once:
+            yield from _ran_twice(log)
+        if "epochs" in features:
+            yield from rules.epochs_grow(log)
+            yield from _same_epoch(log)
+        if "retries" in features:
+            yield from _too_many_retries(log, holds)
+        yield from rules.constraints_are_kept(log)
+        for status in log.statuses:
+            yield from _wrong_status(log, holds, status, features)
+
+
+def _is_refusal(op: TaskOp) -> bool:
+    """Return whether the service itself said no, as opposed to a request that failed on its way."""
+    return not op.possible and op.f in ("complete", "fail", "heartbeat") and op.events[-1].observed is not UNSET
+
+
+def _report(op: TaskOp) -> str:
+    assert op.request is not None
+    return f"`{op.f}` from {op.request.worker} ({op.span})"
+
+
+def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+    for first in holds:
+        if first.completion and (second := next(filter(first.completion_before, holds), None)):
+            done = first.ends[0]
+            summary = f"the service accepted {_report(done)}, and later task {log.id} was {second.op.granted}"
+            between = [
+                op for op in log.ends if op.possible and op.f == "fail" and done.begin < op.begin < second.op.end
+            ]
+            summary += "".join(f"; in between it got {_report(op)}" for op in between[:1])
+            yield Finding(
+                "claimed after its completion", summary, events_of(first.op, done, *between[:1], second.op), log.id
+            )
+
+
+def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
+    both = f"task {log.id} was {first.op.granted} and {second.op.granted}"
+    stale = first if first.promised_ns <= second.op.end else second if second.promised_ns <= first.op.end else None
+    accepted = [op for hold in (first, second) for op in hold.ends[:1] if op.succeeded]
+    if stale is None or stale.confirmation is None:
+        until_ns = min(first.promised_ns, first.until_ns, second.op.end)
+        held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
+        proof = [op for op in (*first.renewals, *accepted) if op.begin < second.op.end]
+        summary = f"{both}, although the first claim had neither expired nor been given back"
+        return Finding(
+            "double claim", summary, events_of(first.op, *proof, second.op), log.id, wrong=second.op, holds=(held,)
+        )
+    late = stale.confirmation
+    kind = "stale completion accepted" if late.f == "complete" else "stale claim accepted"
+    kind = "completed twice" if first.completion and second.completion else kind
+    summary = f"{both}, but the service still accepted {_report(late)}"
+    summary += "".join(f", and also {_report(op)}" for op in accepted if op is not late)
+    return Finding(kind, summary, events_of(first.op, second.op, late, *accepted), log.id, wrong=late)
+
+
+def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+    if log.task and log.task.deadline_s is not None:
+        return
+    for hold in holds:
+        for op in filter(_is_refusal, hold.reports):
+            if op.end < min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends)):
+                summary = (
+                    f"task {log.id} was {hold.op.granted}, but the service refused {_report(op)} before that "
+                    "claim had expired"
+                )
+                yield Finding("lost early", summary, events_of(hold.op, *hold.renewals, op), log.id, wrong=op)
+
+
+def _ran_twice(log: TaskLog) -> Iterator[Finding]:
+    """A worker that reports a failure asks for a retry, so only other repetitions count."""
+    claims = [*{op.new_holder: op for op in log.grants if op.f == "claim"}.values()]
+    if len(claims) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
+        summary = f"task {log.id} was {' and '.join(op.granted for op in claims)}, but delivery is at most once"
+        yield Finding("job ran twice", summary, events_of(*claims), log.id)
+
+
+def _same_epoch(log: TaskLog) -> Iterator[Finding]:
+    for one, other in pairwise(sorted(log.grants, key=lambda op: op.epoch)):
+        if one.epoch == other.epoch and one.new_holder != other.new_holder:
+            summary = f"task {log.id} was {one.granted} and {other.granted}: two claims must not have the same epoch"
+            yield Finding("double claim", summary, events_of(one, other), log.id)
+
+
+def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+    ends = [hold.ends[0] for hold in holds if hold.ending and not hold.late]
+    failures = sorted((op for op in ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
+    if log.task and len(failures) > (most := log.task.retries_max):
+        for op in (op for op in log.grants if op.begin > failures[most].end):
+            summary = f"task {log.id} had failed {most + 1} times and was {op.granted}, but its retries_max is {most}"
+            yield Finding("too many retries", summary, events_of(*log.submits, *failures[: most + 1], op), log.id)
+
+
+def _wrong_status(log: TaskLog, holds: Sequence[ClaimHold], op: TaskOp, features: Features) -> Iterator[Finding]:
+    """A service may delete a task that it is done with, so a missing one is wrong only if it is claimed later."""
+    state = op.status.state if op.status else None
+    shows = f"a status of task {log.id} ({op.span}) shows {f'the state {state}' if state else 'no such task'}"
+    completions = [end for end in log.ends if end.possible and end.f == "complete" and end.begin <= op.end]
+    if op.status and state == "completed" and not features.is_at_most_once:
+        results = [freeze(end.request.result) for end in completions if end.request]
+        if not completions or ("results" in features and freeze(op.status.result) not in results):
+            result = f" with the result {show(op.status.result)}" if completions else ""
+            summary = f"{shows}{result}, but no worker's completion explains that"
+            yield Finding("wrong result", summary, events_of(*log.ends, op), log.id, wrong=op)
+    for hold in holds:
+        if hold.completion and hold.completion.end_ns < op.begin:
+            if state not in (None, "completed"):
+                summary = f"the service accepted {_report(hold.ends[0])}, but later {shows}"
+                yield Finding("completion lost", summary, events_of(hold.op, *log.ends, op), log.id, wrong=op)
+        elif (
+            state == "submitted"
+            and "exclusion" in features
+            and hold.op.end < op.begin
+            and op.end < min(hold.promised_ns, hold.until_ns)
+        ):
+            summary = f"{shows}, although it had been {hold.op.granted}, and that claim was valid"
+            yield Finding("stale status", summary, events_of(hold.op, *hold.renewals, op), log.id, wrong=op)
+        elif state is None and op.end < hold.op.begin and any(submit.end < op.begin for submit in log.submits):
+            summary = f"{shows}, although it had been submitted, and was later {hold.op.granted}"
+            yield Finding("stale status", summary, events_of(*log.submits, op, hold.op), log.id, wrong=op)

@@ -1,0 +1,175 @@
+"""The clients of the workload `task-claim`, and the board on which they note what they know of the tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.api.errors import ContractError, Definite, Indefinite
+from kingslayer.api.facet_values import TRIAL_PREFIX, UNNUMBERED, Claim, Task
+from kingslayer.api.facets import Tasks
+from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.leases.connections import DISCONNECT
+from kingslayer.checkers.tasks.operations import UNNAMED
+from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
+from kingslayer.history.op import Call
+from kingslayer.workloads.workload import FacetClient, require
+
+OVERTAKEN_S: Final = 0.05
+"""How long a claim of an unknown id waits for the answer to its submit."""
+
+
+@dataclass(slots=True)
+class Board:
+    """What the clients know of the tasks.
+
+    Attributes:
+        acknowledged: the tasks whose submission was acknowledged.
+        left: the tasks that may exist and are not known to be completed or failed.
+        held: by worker, the claims on which it has not reported yet.
+        recent: the last claims of all workers, which others may try to take over.
+        claims: how often each task was claimed.
+        optional: the tasks that need not be handed out any more: they have a deadline, or a worker may have ended them.
+        disconnected: the tasks whose worker closed its connection.
+        ids, names: by name, the id of each task for the service; and by the text of that id, its name.
+        originals: each claim as the facet returned it.
+        waiting: an estimate of the tasks that were never claimed.
+        empty_claims: how many claims in a row have found nothing.
+    """
+
+    acknowledged: list[str] = field(default_factory=list)
+    left: dict[str, None] = field(default_factory=dict)
+    held: dict[str, list[Claim]] = field(default_factory=dict)
+    recent: deque[Claim] = field(default_factory=lambda: deque(maxlen=30))
+    claims: Counter[str] = field(default_factory=Counter)
+    optional: set[str] = field(default_factory=set)
+    disconnected: set[str] = field(default_factory=set)
+    ids: dict[str, Any] = field(default_factory=dict)
+    names: dict[str, str] = field(default_factory=dict)
+    originals: dict[Claim, Claim] = field(default_factory=dict)
+    waiting: int = 0
+    empty_claims: int = 0
+
+    def has_id(self, name: str) -> bool:
+        """Return whether the service can be asked for a task. It may have given its id to a later one."""
+        return not self.ids or self.names.get(str(self.ids.get(name))) == name
+
+    def granted(self, claim: Claim) -> Any:
+        """Note a new claim; return it as the history records it."""
+        self.held.setdefault(claim.worker, []).append(claim)
+        self.recent.append(claim)
+        self.waiting = max(0, self.waiting - (claim.task not in self.claims))
+        self.claims[claim.task] += 1
+        self.empty_claims = 0
+        return msgspec.to_builtins(claim)
+
+
+def naming(claim: Claim) -> dict[str, Any]:
+    """Return the fields by which a report names its claim."""
+    return {"worker": claim.worker} | ({} if claim.epoch == UNNUMBERED else {"epoch": claim.epoch})
+
+
+def plain_task(name: str, timeout_s: float) -> Task:
+    """Return a task that needs no optional part. Its payload is its name, in case the server chooses the id."""
+    return Task(name, payload=name, retries_max=3, timeout_s=timeout_s)
+
+
+class TaskClient(FacetClient):
+    """Does the operations on tasks, and notes them on the board."""
+
+    _facet: Any
+
+    def __init__(self, facet: Tasks, board: Board, features: Features = FULL) -> None:
+        super().__init__(facet)
+        self._board, self._features = board, features
+
+    async def invoke(self, call: Call) -> Any:
+        """Do one call; return the new claim for claim, offer and steal."""
+        facet, task, value = self._facet, call.key, call.value
+        if call.f == "submit":
+            await self._submit(msgspec.convert(value, Task))
+            return value
+        if call.f == "status":
+            return await self._status(task)
+        if call.f == "claim":
+            return await self._claim(value["worker"], value["capabilities"], task)
+        claim = Claim(task, value["worker"], value.get("epoch", UNNUMBERED))
+        claim = self._board.originals.get(claim, claim)
+        if call.f == "offer":
+            return await self._granted(await facet.offer(claim, value["to"]), call.f)
+        if call.f == "steal":
+            return await self._granted(await facet.steal(claim, value["to"], value["capabilities"]), call.f)
+        if call.f == "complete":
+            await facet.complete(claim, value["result"])
+            self._board.left.pop(task, None)
+        elif call.f == "fail":
+            await facet.fail(claim, value["error"])
+        elif call.f == "heartbeat":
+            await facet.heartbeat(claim)
+        elif call.f == DISCONNECT:
+            self._board.disconnected.add(task)
+            await self.reconnect()
+        else:
+            raise ContractError(f"the task client does not support the operation {call.f!r}")
+        return value
+
+    async def _submit(self, task: Task) -> None:
+        board, name = self._board, task.id
+        board.left[name], board.names[name] = None, name
+        if task.deadline_s is not None:
+            board.optional.add(name)
+        chosen = await self._facet.submit(task)
+        if "server_ids" in self._features:
+            require(type(chosen) in (str, int), "tasks.submit", chosen, "return the task's id, as a string or a number")
+            if board.names.get(str(chosen), "").startswith(UNNAMED):
+                raise Indefinite(f"the task was claimed as {UNNAMED}{chosen} before its submit returned")
+            board.ids[name], board.names[str(chosen)] = chosen, name
+        board.acknowledged.append(name)
+        board.waiting += 1
+        board.left[name] = None  # again, because a status read meanwhile may have removed it
+
+    def _id(self, name: str | None) -> Any:
+        if name is not None and "server_ids" in self._features:
+            if name not in self._board.ids or not self._board.has_id(name):
+                raise Definite("the task has no id of its own")
+            return self._board.ids[name]
+        return name
+
+    async def _status(self, task: str) -> Any:
+        board, before = self._board, len(self._board.acknowledged)
+        status = await self._facet.status(self._id(task))
+        is_absent = status is None and task not in board.acknowledged[before:]  # else the answer is outdated
+        if (is_absent and self._features.is_full("tasks")) or (status and status.state in ("completed", "failed")):
+            board.left.pop(task, None)
+        return msgspec.to_builtins(status)
+
+    async def _claim(self, worker: str, capabilities: list[str], task: str | None) -> Any:
+        try:
+            claim = await self._facet.claim(worker, capabilities, self._id(task))
+        except Definite as refusal:
+            if task is None and refusal.observed is not msgspec.UNSET:
+                self._board.empty_claims += 1
+                if self._board.empty_claims == EMPTY_IN_A_ROW:
+                    self._board.waiting = 0
+            raise
+        return await self._granted(claim, "claim")
+
+    async def _granted(self, original: Claim, method: str) -> Any:
+        board, name, has_epochs = self._board, original.task, "epochs" in self._features
+        rule = (
+            "return the epoch; if the service has none, list the parts that it has: `kingslayer docs "
+            "reference-features`"
+        )
+        require(not has_epochs or original.epoch != UNNUMBERED, f"tasks.{method}", original, rule)
+        if "server_ids" in self._features and not name.startswith(TRIAL_PREFIX):
+            if name not in board.names:
+                await asyncio.sleep(OVERTAKEN_S)
+            name = board.names.setdefault(name, UNNAMED + name)
+        claim = Claim(name, original.worker, original.epoch if has_epochs else UNNUMBERED)
+        if claim != original:
+            board.originals[claim] = original
+        return board.granted(claim)
