@@ -21,7 +21,7 @@ FORMS = {
     "epochs": ("tasks", Features(has=["fail", "timeouts", "owner_check", "epochs", "priorities", "retries"])),
     "at most once": ("tasks", Features(has=["fail"], ttl_s=1, delivery="at-most-once")),
     "claims for ever": ("tasks", Features(has=["status"], ends="never")),
-    "claims by connection": ("tasks", Features(has=["owner_check"], ends="connection")),
+    "claims by connection": ("tasks", Features(has=["owner_check"], ends="connection", redelivery_s=1)),
     "long claims": ("tasks", Features(has=["heartbeat"], ttl_s=20)),
     "bare lock": ("lock", Features(has=[])),
     "fixed lock": ("lock", Features(has=["try_acquire", "extend"], ttl_s=2)),
