@@ -1,6 +1,6 @@
 """Calls each facet on the new cluster, so that a wrong description is an error, and does not look like a stuck server.
 
-Only that an answer comes is checked, and that a register is ever read. The run judges the answers.
+Only that an answer comes is checked, and that the arguments reach the server. The run judges the answers.
 """
 
 from __future__ import annotations
@@ -27,18 +27,33 @@ CALL_S: Final = 3.0
 PAUSE_S: Final = 0.1
 TTL_S: Final = 3.0
 READS_MAX: Final = 50
+WRITTEN, SWAPPED, NEVER_WRITTEN = 71, 72, 73
+"""Values that a request is unlikely to have in place of a placeholder."""
 
 
 async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
     await call("read", key)
-    await call("write", key, 1)
+    await call("write", key, WRITTEN)
+    value = WRITTEN
     if has_cas:
         with suppress(AnsweredNo):
-            await call("cas", key, 1, 2)
+            await call("cas", key, WRITTEN, SWAPPED)
+            value = SWAPPED
+    await _read_back(call, key, value)
+    if (other := await call("read", f"{key}-unused")) is not None:
+        raise _WrongKey(f"the read returned {shown(other)} for a key that was never written")
+    if has_cas:
+        with suppress(OpError):  # a description need not list the refusal
+            await call("cas", key, NEVER_WRITTEN, value)
+            raise _NoComparison(f"the cas expected {NEVER_WRITTEN} and succeeded, although the value was {value}")
+
+
+async def _read_back(call: Call, key: str, written: int) -> None:
     for _ in range(READS_MAX):  # reads may be stale for a while
         if (value := await call("read", key)) is not None:
-            if type(value) is not int:
-                raise _Misread(f"the read returned {shown(value)} after the number 1 was written")
+            if type(value) is not int or value not in (WRITTEN, SWAPPED):
+                error = _WrongValue if type(value) is int else _Misread
+                raise error(f"the read returned {shown(value)} after the number {written} was written")
             return
         await asyncio.sleep(PAUSE_S)
     raise _NeverRead("the read does not find a key that was just written")
@@ -141,7 +156,8 @@ async def require_answers(
             return
         except (OpError, OSError) as error:
             if why is None or not isinstance(error, NotLeader):  # the leader's answer explains more
-                what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {error}"
+                cause = str(error).removeprefix(f"{source} {client.method}: ")
+                what = f"{source}: {name}.{client.method} does not work on the new cluster: {node.name}: {cause}"
                 why = ContractError("\n".join([what, *(f"  {line}" for line in client.heard)]), _hint(error))
             if loop.time() >= end_s or (client.method == "open" and isinstance(error, _NoAnswer)):
                 raise why from None
@@ -168,6 +184,18 @@ class _Explained(OSError):
 
 class _Misread(_Explained):
     hint = 'give the location of the value, as in result = "/value"; for a value in a string, write "/value:text"'
+
+
+class _WrongValue(_Explained):
+    hint = "check that write sends {value}, that cas sends {new}, and that `result` is the location of the value"
+
+
+class _WrongKey(_Explained):
+    hint = "check that each request sends {key}, and list the response for a missing key under `no`"
+
+
+class _NoComparison(_Explained):
+    hint = "check that cas sends {old} and {new} where the server expects them, and list its refusal under `no`"
 
 
 class _FromZero(_Explained):

@@ -150,6 +150,7 @@ def operations_of(
     require_keys(raw, methods, required, where)
     if facet == "register":
         _check_cas(raw, where)
+        _check_missing(raw["read"], defaults, where)
     found = {
         name: Operation(
             methods[name], each, defaults, [*known, *_remembered(name, raw), *_of_session(name, raw)], f"{where} {name}"
@@ -174,6 +175,16 @@ def _check_cas(raw: Mapping[str, Any], where: str) -> None:
         )
     if has_version and "cas" in raw and used.isdisjoint(("old", OLD_VERSION)):
         raise UsageError(f"{where} cas does not send the version that read returns", f"send it as {{{OLD_VERSION}}}")
+
+
+def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
+    """Check that a follower's refusal is not taken for a missing key, which would look like a stale read."""
+    if isinstance(read, dict):
+        listed = read.get("no"), read.get("not_leader", defaults.not_leader)
+        missing, refusals = (each if isinstance(each, list) else [each] for each in listed)
+        if both := [each for each in missing if each is not None and each in refusals]:
+            what = f"{where} read lists {shown(both[0])} under `no`, but that response means `not_leader`"
+            raise UsageError(what, "list under `no` only the response for a missing key")
 
 
 def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:

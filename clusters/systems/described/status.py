@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
 
-from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.errors import ContractError, OpError, UsageError
 from kingslayer.api.nodes import node_named
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, PAUSE_S
 from kingslayer.clusters.systems.described.program import ProgramChannel
 from kingslayer.clusters.systems.described.requests import Place, Request, RequestTable
 from kingslayer.clusters.systems.described.steps import succeed
@@ -74,17 +76,43 @@ class Status:
         if given.id is not None and given.id.startswith("/"):
             texts["id"] = given.id
         self._places = {name: Place(text, known, f"{where} {name}") for name, text in texts.items() if text is not None}
+        self._has_warned = False
         self._nodes: Sequence[Node] = ()
         self._names: dict[str, str] = {}
         self._idle: dict[str, ProgramChannel] = {}
 
     async def reset(self, nodes: Sequence[Node]) -> None:
-        """Forget the last cluster."""
+        """Forget the last cluster, and look whether the statuses of the new one make sense.
+
+        Raises:
+            ContractError: they do not, and `atomic` would turn them into an anomaly.
+        """
         idle, self._idle, self._nodes = self._idle, {}, nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names = {}
         if self._table.id is not None and "id" not in self._places:
             self._names = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + PATIENCE_S
+        while self._table.atomic and (error := await self._nonsense()):
+            if loop.time() >= end_s:
+                raise error
+            await asyncio.sleep(PAUSE_S)
+
+    async def _nonsense(self) -> ContractError | None:
+        try:
+            statuses = {node.name: await asyncio.wait_for(self.ask(node), PATIENCE_S) for node in self._nodes}
+        except (OSError, OpError):
+            return None  # the boot asks again, and explains this
+        leaders = {name: status.leader for name, status in statuses.items() if status.role == "leader"}
+        if len(leaders) == len(statuses) > 1:
+            hint = "check `role` and `roles`, and that the command in [server] joins the nodes into one cluster"
+            return ContractError(f"{self.where} role: every node of the new cluster reports that it leads", hint)
+        for name, named in leaders.items():
+            if named not in (None, name):
+                what = f"{self.where} leader: {name} has the role leader, but names {named} as the leader"
+                return ContractError(what, "check `role` and `id`: {index} counts from 1, and {index0} from 0")
+        return None
 
     async def ask(self, node: Node) -> NodeStatus:
         """See HasStatus."""
@@ -95,11 +123,16 @@ class Status:
             term = msgspec.convert(said.get("term"), int | None, strict=False)
         except msgspec.ValidationError:
             raise ContractError(
-                f"{self.where}: the term {shown(said['term'])} is not an integer",
+                f"{self.where} term: the term {shown(said['term'])} is not an integer",
                 "check that `term` gives the location of the term in the response",
             ) from None
         leader = self.name_of(said.get("leader"))
-        return NodeStatus(self._role(said.get("role")), term, leader, atomic=self._table.atomic)
+        role = self._role(said.get("role"))
+        if role == "leader" and leader is None and said.get("leader") not in (None, "", 0, -1) and not self._has_warned:
+            self._has_warned = True
+            what = f"{self.where} id: {node.name} leads, and calls the leader {shown(said['leader'])}"
+            logging.getLogger(__name__).warning("warning: %s, which is not the id of any node", what)
+        return NodeStatus(role, term, leader, atomic=self._table.atomic)
 
     @property
     def has_ids(self) -> bool:
@@ -123,7 +156,7 @@ class Status:
         if (name := node_named(str(leader), self._nodes)) is None:
             hint = 'say how the server names its nodes, as in id = "{index}"'
             raise ContractError(
-                f"{self.where}: the server reports the leader {shown(leader)}, "
+                f"{self.where} leader: the server reports the leader {shown(leader)}, "
                 "which is not the name or address of a node",
                 hint,
             )
@@ -133,9 +166,9 @@ class Status:
         text = role if isinstance(role, str) else shown(role)
         found = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
         if found is None:
-            hint = f'map it to a known role, as in roles = {{ {shown(text)} = "follower" }}'
+            hint = f'correct its location, or map it to a known role, as in roles = {{ {shown(text)} = "follower" }}'
             raise ContractError(
-                f"{self.where}: the server reports the role {shown(role)}, which kingslayer does not know", hint
+                f"{self.where} role: the server reports the role {shown(role)}, which kingslayer does not know", hint
             )
         return found
 

@@ -49,6 +49,8 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
         if not 0 < (port := int(str(raw).removeprefix(":"))) < 1 << 16:
             raise UsageError(f"{where}: {raw} is not a valid port", "give a number from 1 to 65535")
         return partial(_connect, port)
+    if isinstance(raw, str) and re.fullmatch(r"(:\d+)?/[\w-]+", raw) and not Path(raw).exists():
+        raise UsageError(f"{where}: {raw} is neither a program nor a request", f'add a method, as in "GET {raw}"')
     if isinstance(raw, str) and re.match(r"(GET|HEAD|POST|PUT|PATCH|DELETE) |https?://", raw):
         raw = {"request": raw}
     if isinstance(raw, dict):

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer.api.errors import ContractError
+from kingslayer.clusters.systems.described.facet import AnsweredNo
 from kingslayer.clusters.systems.described.first_calls import require_answers
 from tests import virtual_time
 
@@ -16,16 +17,24 @@ class Lagging:
     """A register whose first reads find nothing."""
 
     def __init__(self, misses):
-        self.misses = misses
+        self.misses, self.data = misses, {}
 
     async def read(self, key):
         self.misses -= 1
-        return None if self.misses >= 0 else 2
+        return None if self.misses >= 0 else self.data.get(key)
 
-    async def write(self, *_):
+    async def write(self, key, value):
+        self.data[key] = value
+
+    async def cas(self, key, old, new):
+        if self.data[key] != old:
+            raise AnsweredNo("the value differs")
+        self.data[key] = new
+
+    async def open(self):
         pass
 
-    open = cas = close = write
+    close = open
 
 
 @pytest.mark.parametrize(
