@@ -7,11 +7,15 @@ import re
 from importlib import resources
 from pathlib import Path
 from string import Template
+from typing import Final
 
 import click
 
 from kingslayer.api.errors import UsageError
 from kingslayer.text.terminal import say
+
+KINDS: Final = {"register": "new_description", "lock": "new_lock_service", "tasks": "new_task_queue"}
+"""The folder with the templates for each kind of described server."""
 
 
 @click.group("new")
@@ -22,7 +26,8 @@ def new() -> None:
 @new.command("system")
 @click.argument("name")
 @click.option("--toml", is_flag=True, help="Write kingslayer.toml, which describes the system without Python.")
-def system(name: str, toml: bool) -> None:
+@click.option("--kind", type=click.Choice([*KINDS]), help="Write kingslayer.toml for this kind of server.")
+def system(name: str, toml: bool, kind: str | None = None) -> None:
     """Write a System, its facets, a test and a README into the new folder NAME.
 
     The folder also gets a small stand-in server, so the test runs right away. Then replace it with your own server.
@@ -33,7 +38,8 @@ def system(name: str, toml: bool) -> None:
             f"{name!r} is not a valid system name", "use up to 40 letters, digits and dashes, such as my-db"
         )
     names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
-    templates = resources.files("kingslayer.harness").joinpath("new_description" if toml else "new_system")
+    toml = toml or kind is not None
+    templates = resources.files("kingslayer.harness").joinpath(KINDS[kind or "register"] if toml else "new_system")
     try:
         Path(name).mkdir()
         for template in sorted(templates.iterdir(), key=str):
@@ -42,4 +48,8 @@ def system(name: str, toml: bool) -> None:
             say(f"wrote {path}")
     except OSError as error:
         raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error
-    say(f"\nTry it, and then read {'kingslayer.toml' if toml else 'README.md'}:\n  cd {name}\n  pytest --cluster=3")
+    nodes = 3 if kind in (None, "register") else 1
+    say(
+        f"\nTry it, and then read {'kingslayer.toml' if toml else 'README.md'}:\n  cd {name}\n  pytest "
+        f"--cluster={nodes}"
+    )
