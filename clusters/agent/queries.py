@@ -27,7 +27,7 @@ QUEUE = 6711
 RST = 4
 FOLLOWS_S = 0.05
 """A query continues a request if it comes this soon after an answer, and the server has told nobody else anything."""
-GATHER_S = 0.2
+GATHER_S = 0.5
 """The time from the first held query to the pause, in which further requests are caught between their queries."""
 
 

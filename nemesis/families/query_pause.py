@@ -57,7 +57,6 @@ class QueryPause:
         if not await await_hit(cluster, self._hit, params.within_s):
             await signal_servers(cluster.nodes, self._hit, SIGCONT)
             raise Definite(f"no query to a service came within {params.within_s:g} s")
-        self._end_s = asyncio.get_running_loop().time() + params.least_s
         return {"nodes": list(self._hit), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
@@ -65,6 +64,7 @@ class QueryPause:
         caught = [name for name, each in (await counts(self._cluster, self._hit)).items() if each["hits"]]
         what = "the servers were not paused at their queries"
         states = await wait_states(self._cluster.nodes, caught, {"paused", "dead"}, what)
+        self._end_s = asyncio.get_running_loop().time() + self._params.least_s
         return {"states": states, "counted": await counts(self._cluster, self._hit)}
 
     async def heal(self) -> dict[str, Any]:

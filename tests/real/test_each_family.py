@@ -9,6 +9,7 @@ import pytest
 from kingslayer.history.op import HEAL, INJECT, NEMESIS
 from kingslayer.nemesis.families import FAMILIES
 from tests.real.judged import judged, latest, scheduled
+from tests.real.test_shared_services import FAULTS as OF_SERVICES
 
 pytestmark = pytest.mark.netns
 
@@ -49,7 +50,7 @@ ON_ETCD = {"admin": "etcd", "function-point": "etcd", "upgrade": "etcd:3.4.23 --
 
 def test_every_family_has_a_schedule() -> None:
     """A new family needs a row in PARAMS."""
-    assert PARAMS.keys() == FAMILIES.keys()
+    assert PARAMS.keys() | OF_SERVICES.keys() == FAMILIES.keys()
 
 
 @pytest.mark.parametrize("kind", PARAMS)

@@ -19,6 +19,7 @@ from kingslayer.clusters.backends.active_runs import known_runs
 from kingslayer.nemesis import FAMILIES, family
 from tests.real.own_cache import environment
 from tests.real.remains import containers, remains
+from tests.real.test_shared_services import FAULTS as OF_SERVICES
 from tests.real.waiting import until_now
 
 COMMAND = "from kingslayer.harness.cli.main import main; main()"
@@ -88,7 +89,7 @@ def test_every_kind_of_fault_is_tried() -> None:
     on_servers = {"admin", "upgrade", "rolling-restart"}  # they change only servers and their data
     in_harness = {name for name, each in FAMILIES.items() if each.needs_relays}  # a relay ends with its process
     tried = [kind for faults in (*TOGETHER, LASTING) for kind in faults]
-    assert sorted(tried) == sorted(FAMILIES.keys() - on_servers - in_harness)
+    assert sorted(tried) == sorted(FAMILIES.keys() - on_servers - in_harness - OF_SERVICES.keys())
 
 
 def is_shown(sign: str, run: subprocess.Popen[bytes]) -> bool:

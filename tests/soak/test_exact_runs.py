@@ -21,6 +21,7 @@ from kingslayer.harness.exact import emulator, replay
 from kingslayer.nemesis.families import FAMILIES
 from tests.real.dask_fleet import local_scheduler
 from tests.real.judged import COMMAND
+from tests.real.test_shared_services import FAULTS as OF_SERVICES
 from tests.real.waiting import until_now
 from tests.soak.rates import NOTE
 from tests.source import ROOT
@@ -150,7 +151,7 @@ def test_a_seed_has_one_history(tmp_path, system):
 @pytest.mark.parametrize("families", FAULTS)
 def test_every_family_of_faults_works(tmp_path, families):
     """Each one is injected and verified."""
-    assert set(",".join(FAULTS).split(",")) == set(FAMILIES)
+    assert set(",".join(FAULTS).split(",")) == FAMILIES.keys() - OF_SERVICES.keys()
     words = f"run {FAULTS[families]} --exact --nemesis {families} --rate 20 --concurrency 4 --seed 1 --json".split()
     faults = json.loads(command(tmp_path, *words).stdout)["faults"]
     assert {fault["kind"] for fault in faults if fault["verified"]} == set(families.split(","))

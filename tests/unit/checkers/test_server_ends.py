@@ -66,7 +66,9 @@ def test_an_end_that_no_fault_explains_is_an_anomaly(code: int, effect: str) -> 
 
 
 @pytest.mark.parametrize("code", [0, 2, ABORT, -signal.SIGBUS])
-@pytest.mark.parametrize("effect", ["fails-calls", "fails-disk", "limits-memory", "signals", "damages-data"])
+@pytest.mark.parametrize(
+    "effect", ["fails-calls", "fails-disk", "limits-memory", "signals", "damages-data", "loses-service"]
+)
 def test_a_fault_excuses_the_server_that_has_met_it(code: int, effect: str) -> None:
     """It does not excuse another node, an earlier end, or the server that its heal has started."""
     assert kinds(code, with_effect(effect, 2, 6)) == kinds(code, with_effect(effect, 2, 3)) == []
@@ -136,3 +138,8 @@ def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
     """A server may end while it waits for the others, and after damage to its files."""
     assert loop() == ["restart loop"]
     assert loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(kind="damage") == loop(0) == loop(-SIGKILL) == []
+
+
+def test_a_lost_service_does_not_excuse_a_segmentation_fault() -> None:
+    """No server ends like that on purpose."""
+    assert kinds(-signal.SIGSEGV, with_effect("loses-service", 2, 6)) == CRASH

@@ -11,6 +11,7 @@ import yaml
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.systems.described import compose
+from kingslayer.harness.subjects.cluster.client_processes.child import Address
 from tests.unit.clusters.described.described import NODES, described
 from tests.wording import gives
 
@@ -31,7 +32,11 @@ def launches(tmp_path, monkeypatch):
         monkeypatch.setattr(compose, "unpack_image", lambda _: IMAGE)
         (tmp_path / "c.yaml").touch()
         system = described(tmp_path, '[server]\ncompose = "c.yaml"\nready = 1\n[client]\nspeaks = "etcd"')
-        system.nodes = nodes = NODES[: system.node_count]
+        system.nodes = nodes = [
+            *NODES[: system.node_count],
+            *(Address(name, "127.0.0.9", "/") for name in system.shared_services()),
+        ]
+        of.system = system
         return [system._launch(node) for node in nodes]
 
     return of
@@ -85,6 +90,34 @@ def test_a_one_shot_service_is_no_node(launches, caplog):
     assert [gives(message, "init") for message in caplog.messages] == [True]
 
 
+@pytest.mark.parametrize("twice", [{"scale": 2}, {"deploy": {"replicas": 2}}])
+def test_replicas_are_the_nodes_and_their_needs_start_first(twice, launches):
+    """Each replica has a host name of its own. What no node needs does not run."""
+    one, two, db = launches(
+        api=twice | {"depends_on": {"alter": {"condition": "service_completed_successfully"}}},
+        alter={"depends_on": ["db"]},
+        db={},
+        proxy={"depends_on": ["api"], "network_mode": "host"},
+    )
+    assert [each.root.hostname for each in (one, two, db)] == ["shop-api-1", "shop-api-2", "db"]
+    assert [two.root.hosts.get(name) for name in ("shop-api-2", "db", "proxy")] == ["127.0.0.2", "127.0.0.9", None]
+    assert launches.system._compose.before == ["db", "alter"]
+
+
+def test_a_volume_may_be_shared_if_nobody_writes(launches):
+    """A reader would not see what another machine writes."""
+    reader = {"volumes": ["certs:/certs:ro"]}
+    assert len(launches(a=reader, b=reader)) == 2
+    with pytest.raises(UsageError, match="a reads what b writes"):
+        launches(a=reader, b={"volumes": ["certs:/certs"]})
+
+
+def test_a_secret_is_a_mounted_file(launches, tmp_path):
+    """It has Docker's usual path."""
+    (a,) = launches(PROJECT | {"secrets": {"s": {"file": "c.yaml"}}}, a={"secrets": ["s"]})
+    assert a.root.mounts == {"/run/secrets/s": str(tmp_path / "c.yaml")}
+
+
 def test_an_inactive_profile_gives_no_node(launches, monkeypatch):
     """Compose 1, which prints no name of the project, does not leave such services out by itself."""
     monkeypatch.setenv("COMPOSE_PROFILES", "big")
@@ -103,7 +136,7 @@ def test_settings_are_mounted_and_data_is_not(launches, tmp_path):
 @pytest.mark.parametrize(
     ("service", "facts"),
     [
-        ({"deploy": {"replicas": 3}}, ["replicas"]),
+        ({"deploy": {"replicas": 3}, "volumes": ["v:/data"]}, ["replicas"]),
         ({"network_mode": "host"}, ["network_mode", "host"]),
         ({"secrets": ["s"]}, ["secrets"]),
         ({"volumes": ["shared:/data"]}, ["a", "b", "shared"]),
