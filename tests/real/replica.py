@@ -1,6 +1,6 @@
 """A stateless replica that keeps registers in PostgreSQL or Redis: `replica.py IP postgres|redis HOST [BEHAVIOUR]`.
 
-Over Redis, it has these behaviours. `retries` sends a query again after an error. `guards` checks and writes under a
+Over Redis, it has these behaviours. `retries` sends a query again after an error. `guards` loads and stores under a
 lock with a time to live. `caches` reads from its memory if Redis is silent. `exits`, which is correct, panics after an
 error.
 """
@@ -65,15 +65,21 @@ def over_postgres(f, key, old=None, new=None):
 
 
 def over_redis(f, key, old=None, new=None):
+    if BEHAVIOUR == "guards":
+        return guarded(f, key, old, new)
     if f == "read":
         return redis("get", key)
-    if BEHAVIOUR != "guards":
-        return redis("eval", CAS, "1", key, old, new) if old else redis("set", key, new)
+    return redis("eval", CAS, "1", key, old, new) if old else redis("set", key, new)
+
+
+def guarded(f, key, old, new):
     while not redis("set", f"lock {key}", "1", "nx", "px", "1000"):
-        time.sleep(0.1)
-    done = redis("set", key, new) if old in (None, redis("get", key) or "null") else None
+        time.sleep(0.06)
+    value = redis("get", key) or "null"
+    changes = f != "read" and old in (None, value)
+    redis("set", key, new if changes else value)
     redis("del", f"lock {key}")
-    return done
+    return value if changes or f == "read" else None
 
 
 def answer(f, request, retries):
