@@ -87,7 +87,7 @@ class ClaimReader:
         if first is hold.confirmation:
             hold.expiry_ns = NEVER_COMPLETES
         hold.retries = [op.operation for op in ends[1:]]
-        if first.f != "complete" or ("final_completion" in self._features and first.end <= hold.expiry_ns):
+        if first.f != "complete" or ("final_completion" in self._features and first.end < hold.expiry_ns):
             hold.ending = first.operation
         else:  # such a completion proves nothing, and frees nobody else's task
             hold.expiry_ns = min(hold.expiry_ns, first.begin)

@@ -32,17 +32,35 @@ TTL, LAST = 5, 30
     [
         ({}, "double claim", [], "next t w2 0 @ 9-10", "next t w2 0 @ 9-12"),
         ({}, "double claim", ["heartbeat t w1 0 @ 8-9"], "next t w2 0 @ 15-16", "next t w2 0 @ 18-19"),
-        ({}, "claimed after its completion", ["next t w2 0 @ 30-31"], "complete t w1 0 @ 4-5", "complete t w1 0 @ 14-15"),
+        (
+            {},
+            "claimed after its completion",
+            ["next t w2 0 @ 30-31"],
+            "complete t w1 0 @ 4-5",
+            "complete t w1 0 @ 14-15",
+        ),
         ({}, "lost early", [], "complete t w1 0!! @ 4-5", "complete t w1 0! @ 4-5"),
         ({}, "phantom task", [], "next u w2 0 @ 4-5", "next #7 w2 0 @ 4-5"),
         ({}, "completion lost", ["complete t w1 0 @ 4-5"], "status t submitted 0 @ 6-7", "status t - @ 6-7"),
         ({}, "wrong result", ["status t completed 0 @ 8-9"], "complete t w1 0! @ 4-5", "complete t w1 0 @ 4-5?"),
         ({}, "stale status", [], "status t submitted 0 @ 6-7", "status t submitted 0 @ 16-17"),
-        ({"has": OWNER}, "stale completion accepted", ["next t w2 0 @ 14-15"], "complete t w1 0 @ 16-17", "complete t w1 0!! @ 16-17"),
+        (
+            {"has": OWNER},
+            "stale completion accepted",
+            ["next t w2 0 @ 14-15"],
+            "complete t w1 0 @ 16-17",
+            "complete t w1 0!! @ 16-17",
+        ),
         ({"has": ["retries"]}, "too many retries", ["next t w2 0 @ 6-7"], "fail t w1 0 @ 4-5", "fail t w1 0 @ 4-5?"),
-        ({"delivery": "at-most-once"}, "job ran twice", ["next t w2 0 @ 30-31"], "fail t w1 0! @ 4-5", "fail t w1 0 @ 4-5"),
+        (
+            {"delivery": "at-most-once"},
+            "job ran twice",
+            ["next t w2 0 @ 30-31"],
+            "fail t w1 0! @ 4-5",
+            "fail t w1 0 @ 4-5",
+        ),
     ],
-)  # fmt: skip
+)
 def test_an_anomaly_of_claims_and_its_twin(features, kind, before, wrong, twin):
     """w1 has the task from 0.2 s on, for a second."""
     checker = PlainClaims(Features(**{"has": []} | features), 1.0)

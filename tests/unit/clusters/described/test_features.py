@@ -1,0 +1,69 @@
+"""A description shows its optional parts by its requests, and a wrong statement about them is refused."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from kingslayer import Features, SystemInfo
+from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.features import PARTS, PROMISES
+from kingslayer.clusters.systems.described.system import system_class
+from tests.wording import gives
+
+ROOT = Path(__file__).parents[4]
+PAGE = (ROOT / "docs/reference-features.md").read_text()
+LOCK = '[client.lock]\nacquire = "POST /{key}/{client}"\nrelease = "DELETE /{grant.key}"\n'
+
+
+def features(folder, client):
+    """Return the features of the only facet of a description."""
+    header = "" if "[client]" in client else "[client]\nport = 1\n"
+    (folder / "s.toml").write_text(f'[server]\nstart = "true"\nready = 1\n{header}{client}')
+    (found,) = system_class(str(folder / "s.toml"))().info.features.values()
+    return found
+
+
+def test_the_samples_of_the_manual_have_their_parts(tmp_path):
+    """The page also names every part."""
+    assert [features(tmp_path, block).has for block in re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)] == [
+        ["try_acquire", "owner_check"], ["try_acquire", "extend", "owner_check"], ["timeouts", "owner_check"],
+    ]  # fmt: skip
+    assert all(f"`{name}`" in PAGE for names in (*PARTS.values(), *PROMISES.values()) for name in names)
+
+
+def test_a_description_of_the_whole_protocol_keeps_every_check(tmp_path):
+    """Its requests need not send a priority or a deadline."""
+    claim = '{ request = "POST /", result = { task = "/t", worker = "/w", epoch = "/e" } }'
+    lines = [f"{name} = {claim}" for name in ("claim", "offer", "steal")]
+    lines += [f'{name} = {{ request = "POST /", result = "/x" }}' for name in ("submit", "complete", "fail", "status")]
+    assert features(tmp_path, "\n".join(["[client.tasks]", *lines])).is_full("tasks")
+
+
+@pytest.mark.parametrize(
+    ("line", "facts"),
+    [
+        ("", ["how long"]),
+        ('ends = "socket"', ["ends", "socket"]),
+        ('ends = ["never", "connection"]', ["ends", "never"]),
+        ('ends = "never"\nttl_s = 1', ["ttl_s"]),
+        ("ttl_s = -1", ["ttl_s"]),
+        ("ttl = 1", ["ttl", "ttl_s"]),
+        ('ttl_s = 1\nhas = ["extend"]', ["extend"]),
+        ('ttl_s = 1\nhas = "extend"', ["has"]),
+        ('ttl_s = 1\nwithout = ["epochs"]', ["without", "epochs"]),
+        ('ttl_s = 1\ndelivery = "at-most-once"', ["delivery"]),
+    ],
+)
+def test_a_wrong_statement_names_its_key(tmp_path, line, facts):
+    """No server is started."""
+    with pytest.raises(UsageError) as raised:
+        features(tmp_path, LOCK + line)
+    assert gives(f"{raised.value.message} {raised.value.hint}", "[client.lock]", *facts)
+
+
+@pytest.mark.parametrize("stated", [{"locks": Features()}, {"lock": {"has": []}}, {"lock": Features(has="extend")}])
+def test_wrong_features_in_python_are_an_error(stated):
+    """They are not ignored."""
+    with pytest.raises(ContractError):
+        SystemInfo(features=stated).features_of("lock")
