@@ -77,7 +77,7 @@ class ClaimReader:
 
     def _lasts_until_ns(self, op: TaskOp) -> int:
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
-        return min(op.begin + self._length_ns, open_ns)
+        return min(op.begin + self._length_ns, open_ns - 1)  # at that instant it may have closed
 
     def _end(self, hold: ClaimHold) -> None:
         hold.expiry_ns = max(hold.promised_ns, hold.confirmation.begin if hold.confirmation else 0)
