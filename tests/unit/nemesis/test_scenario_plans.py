@@ -9,7 +9,9 @@ import pytest
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import SystemInfo
-from kingslayer.harness.subjects.cluster.scenario import why_unfit
+from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.subjects.cluster.scenario import concerns, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, scenario_in, shipped
 from kingslayer.nemesis.scenarios.episodes import plan_scenario, roles
@@ -84,3 +86,22 @@ def test_a_scenario_that_does_not_fit_says_what_it_needs():
     assert gives(why_unfit(shipped("blackout"), frail, 3, ["register"], {}), "power", "survives")
     assert gives(why_unfit(shipped("damaged-log"), plain, 3, ["register"], {}), "detects_damage")
     assert why_unfit(shipped("successor-dies"), plain, 3, ["task-claim"], {}) == ""
+
+
+def test_replicas_over_a_service_get_no_scenario_about_consensus(tmp_path):
+    """There is one reason for all of them. It ends when the description tells a leader."""
+    text = '[services.db]\nstart = "db"\nready = 1\n[client]\nprogram = "c"\n[server]\nstart = "s {db}"\nready = 1\n'
+    about_consensus = [shipped(name) for name in FILES if shipped(name).facts.consensus]
+    (file := tmp_path / "replicas.toml").write_text(text)
+    replicas = make_system(str(file), "", {})
+    (why,) = {why_unfit(each, replicas, 3, ["lock"], {}) for each in about_consensus}
+    assert gives(why, "leader", "service")
+    assert [concerns(shipped("commit-answer-lost"), each) for each in (replicas, SimpleNamespace())] == [True, False]
+    file.write_text(text + 'leader_lines = ["elected"]')
+    assert why_unfit(shipped("leader-in-minority"), make_system(str(file), "", {}), 3, ["lock"], {}) == ""
+
+
+def test_a_general_store_gets_only_the_best_workloads():
+    """Its suite would otherwise take five times as long."""
+    etcd = make_system("etcd", "", {})
+    assert workloads_of(shipped("blackout"), etcd, fitting_workloads(etcd)) == ["register"]

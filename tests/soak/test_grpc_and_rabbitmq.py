@@ -39,14 +39,15 @@ def test_the_grpc_client_of_the_manual_works(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     (proto,), (client,) = blocks(PAGE, "proto"), blocks(PAGE, "python")
     (table,) = (text for text in blocks(PAGE, "toml") if "client.py" in text)
+    (folder := tmp_path / "kv").mkdir()
     for name, text in {"kv.proto": proto, "client.py": client, "server.py": SERVER, "kv.toml": START + table}.items():
-        (tmp_path / name).write_text(text)
+        (folder / name).write_text(text)
     for words in (
         "pip install -q --target . grpcio-tools",
         "grpc_tools.protoc -I. --python_out=. --grpc_python_out=. kv.proto",
     ):
-        subprocess.run([sys.executable, "-m", *words.split()], cwd=tmp_path, check=True)
-    run = ("kv.toml", "--backend=netns", "--nodes=1", "--seed=1", "--rate=50", "--concurrency=3")
+        subprocess.run([sys.executable, "-m", *words.split()], cwd=folder, check=True)
+    run = ("kv/kv.toml", "--backend=netns", "--nodes=1", "--seed=1", "--rate=50", "--concurrency=3")
     judged(tmp_path, *run, "--nemesis=pause", limit_s=5)
     judged(tmp_path, *run, "--nemesis=kill", limit_s=5, verdicts=["invalid"])
 
