@@ -17,7 +17,10 @@ class LoggedLeaders:
     """Follows these logs of all nodes. Without `patterns`, it knows the lines of the common Raft libraries."""
 
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str], patterns: Sequence[str] = ()) -> None:
-        compiled = [re.compile(pattern) for pattern in patterns]
+        try:
+            compiled = [*map(re.compile, [patterns] if isinstance(patterns, str) else patterns)]
+        except (re.error, TypeError) as error:
+            raise ContractError(f"`leader_lines` is not a list of regular expressions: {error}", "correct it") from None
         self._nodes = nodes
         self._logs = [
             (name, LogTail(node, log), LeaderLines(f"{name}/{log}", name, compiled))
