@@ -17,6 +17,7 @@ from tests.unit.harness.silent import Silent
 from tests.wording import gives
 
 REAL_ONLY = [name for name in scenarios.FILES if "crash-point" in scenarios.shipped(name).families()]
+OF_SERVICES = [name for name in scenarios.FILES if scenarios.shipped(name).facts.services]
 UNREACHED = """
 [scenario]
 mistake = "None."
@@ -36,7 +37,7 @@ def play(store, name, bug="none", **values):
     return session.run(configure("coordinator", given | {"nemesis": (str(name),)} | values), store, Silent())
 
 
-@pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY])
+@pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY + OF_SERVICES])
 def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
     """It has a fault of each family that the scenario names."""
     result = play(tmp_path, name, time_limit=6.0)

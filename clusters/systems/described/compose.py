@@ -160,7 +160,8 @@ class ComposeFile:
     def replicas(self, name: str) -> int:
         """Return how many containers a service has."""
         service = self._found[name]
-        return int((service.get("deploy") or {}).get("replicas", service.get("scale", 1)))
+        deploy: Service = service.get("deploy") or {}
+        return int(deploy.get("replicas", service.get("scale", 1)))
 
     @property
     def scales(self) -> bool:
@@ -303,7 +304,8 @@ class ComposeServers:
     def _launch(self, name: str, number: int, machines: Sequence[Node]) -> Launch:
         """Each name of a service, and each fixed address, stands for the address of its first machine."""
         addresses = {node.name: node.ip for node in machines}
-        hosts, moved = {each: addresses[each] for each in self._file.replaced}, {}
+        hosts = {each: addresses[each] for each in self._file.replaced}
+        moved: dict[str, str] = {}
         places = self._file.places(machines)
         for machine, (each, replica) in places.items():
             hosts = dict.fromkeys(self._file.names_of(each, replica), addresses[machine]) | hosts
