@@ -101,6 +101,8 @@ def why_unfit(
     info, facts = info_of(system), scenario.facts
     if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
+    if nodes < facts.nodes_min:
+        return why_unplayable(scenario, system, nodes, impossible)
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
@@ -108,7 +110,7 @@ def why_unfit(
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
     damages = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
-    if damages and not info.detects_damage and nodes >= facts.nodes_min:
+    if damages and not info.detects_damage:
         reasons.append(
             "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
             "system's TOML file or `info`"
@@ -200,9 +202,10 @@ class Reached:
         aimed = [faults for at, faults in complete.items() if at not in turns and _count(elections, faults) >= wanted]
         if seen := sum(all(UNSEEN not in fault.params.get("moment", ()) for fault in faults) for faults in aimed):
             return self._valid(seen)
-        unconfirmed = f"it is not confirmed that {self.facts.reaches}"
         if aimed:
-            return self._valid(len(aimed), f"the awaited log line did not come, so {unconfirmed}")
+            return self._valid(
+                len(aimed), f"the awaited log line did not come, so this is unconfirmed: {self.facts.reaches}"
+            )
         if len({*turns.values()}) == self.nodes:
             return self._valid(len(turns), IN_TURN)
         if turns and not self.facts.new_leaders:

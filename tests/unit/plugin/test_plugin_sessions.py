@@ -260,3 +260,24 @@ def test_other_errors_of_conftests(pytester: pytest.Pytester) -> None:
     pytester.makeconftest("def pytest_addoption(parser): raise ValueError('their own')")
     result = pytester.runpytest()
     result.stderr.fnmatch_lines(["*ValueError: their own"])
+
+
+def test_a_single_workload_gets_every_family(pytester: pytest.Pytester) -> None:
+    """Its run is longer than usual then."""
+    pytester.makepyfile(
+        locks="""
+        from kingslayer.clusters.systems.coordinator.system import Coordinator
+
+        class Locks(Coordinator):
+            remove = None  # it needs the facet membership
+
+            def __init__(self, *args):
+                super().__init__(*args)
+                self.facets = {"lock": self.facets["lock"]}
+        """
+    )
+    options = ("--cluster-system=locks:Locks", "--cluster-backend=simulated", "--cluster-rate=30", "--cluster-seed=1")
+    pytester.runpytest("--cluster=3", *options, "-k", "test_workload").assert_outcomes(passed=1)
+    record = json.loads((pytester.path / "store/latest/run.json").read_text())
+    assert {step["kind"] for step in record["schedule"]["steps"]} == {*record["config"]["nemesis"]}
+    assert len(record["config"]["nemesis"]) > 4

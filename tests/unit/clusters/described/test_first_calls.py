@@ -31,10 +31,10 @@ class Lagging:
             raise AnsweredNo("the value differs")
         self.data[key] = new
 
-    async def open(self):
+    async def close(self):
         pass
 
-    close = open
+    open = close
 
 
 @pytest.mark.parametrize(
