@@ -50,6 +50,7 @@ from kingslayer.api.facets import Tasks as Tasks
 from kingslayer.api.facets import TaskStatus as TaskStatus
 from kingslayer.api.facets import Transactions as Transactions
 from kingslayer.api.facets import Watch as Watch
+from kingslayer.api.features import Features as Features
 from kingslayer.api.nodes import Node as Node
 from kingslayer.api.nodes import Root as Root
 from kingslayer.api.protocols import Backend as Backend
@@ -85,7 +86,6 @@ from kingslayer.job import run_job_async as run_job_async
 from kingslayer.options.config import RunConfig as RunConfig
 from kingslayer.options.config import Schedule as Schedule
 from kingslayer.options.config import Step as Step
-from kingslayer.api.features import Features as Features
 from kingslayer.options.config import When as When
 
 __version__: str
