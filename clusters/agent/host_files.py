@@ -36,8 +36,11 @@ def show(sources: Mapping[str, str]) -> None:
 
 
 def name_user() -> None:
-    """Give the server's user a name on this node. PostgreSQL and its clients refuse to run without one."""
-    if (number := server_user()) == os.getuid():
+    """Give the server's user a name on this node. PostgreSQL and its clients refuse to run without one.
+
+    The kernel undoes this when the host replaces its /etc/passwd, as the installation of a package may.
+    """
+    if (number := server_user()) == os.getuid() or _has_name():
         return
     with contextlib.suppress(OSError):  # most servers need no name
         call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)  # for a file that the host never sees
@@ -47,6 +50,12 @@ def name_user() -> None:
             bind(copy.name, "/etc/passwd")
         finally:
             call("umount2", SHARED_MEMORY.encode(), 0)
+
+
+def _has_name() -> bool:
+    with contextlib.suppress(OSError), open("/etc/passwd", "rb") as file:
+        return f"\n{USER}:x:{server_user()}:".encode() in file.read()
+    return False
 
 
 def own_shared_memory(needed: Iterable[str]) -> None:

@@ -59,6 +59,7 @@ class Agent:
         self.inherited: dict[str, str] = {}
         self.server_env: dict[str, str] = {}
         self.server_workdir = "/"
+        self.has_host_files = False
         self.half_line, self.ending = b"", False
 
     def serve(self) -> None:
@@ -147,6 +148,7 @@ class Agent:
 
     def do_show(self, sources: dict[str, str]) -> None:
         """Let the server use files of the host, by the path at which it needs them; see host_files.py."""
+        self.has_host_files = True
         name_user()
         own_shared_memory([*sources, *sources.values()])
         show(sources)
@@ -220,6 +222,8 @@ class Agent:
             raise Refused(f"the server is running already, as process {machine.server.pid}")
         machine.kill(machine.strays)  # they may still use the ports of this server
         machine.sent.clear()
+        if self.has_host_files:
+            name_user()
         usual = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
         with as_server():
