@@ -22,7 +22,9 @@ HAPPENED: Final = (200, 201, 204)
 """The default of `ok`. 202 is missing: it promises only that the request may be done later."""
 
 HEADER: Final = "header:"
-LINE: Final = re.compile(r"([A-Z]+) +(?::(\d{1,5}))?(/\S*)")
+LINE: Final = re.compile(r"([A-Z]+) +(?::(\d{1,5}))?(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)")
+"""A path may begin with a link that the server has returned."""
+_ORIGIN: Final = re.compile(r"^(?:(?:https?:)?//[^/?]*)?/?")
 _ANSWER: Final = re.compile(r"([1-5]\d\d)(?: (.+))?", re.DOTALL)
 _HEADER_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
 _escaped: Final = partial(quote, safe="")
@@ -98,7 +100,7 @@ class Request:
         Raises:
             OpError: there is no reply.
         """
-        path = quote(fill(self._path, values, _escaped), safe="%/?&=:;,@+$!*'()[]")
+        path = quote(self._filled_path(values), safe="%/?&=:;,@+$!*'()[]")
         headers = "".join(f"{name}: {fill(text, values, _one_line)}\r\n" for name, text in self._headers.items())
         tell("request", self._verb, path, body := self._body(values))
         reply = await connection.request(self._verb, path, body, headers=headers)
@@ -115,6 +117,13 @@ class Request:
         """Return the leader that a refusal names, if it names one."""
         named = self._redirect.read(reply, values, may_lack=True)
         return named if isinstance(named, str) else None
+
+    def _filled_path(self, values: Values) -> str:
+        """Return the path. A link is escaped already, and loses its host: a client talks to only one node."""
+        if self._path.startswith("/"):
+            return fill(self._path, values, _escaped)
+        link, brace, rest = self._path.partition("}")
+        return _ORIGIN.sub("/", fill(link + brace, values)) + fill(rest, values, _escaped)
 
     def _body(self, values: Values) -> bytes:
         table = self._table

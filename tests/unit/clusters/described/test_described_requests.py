@@ -208,3 +208,15 @@ def test_a_wrong_request_is_found_on_the_new_cluster(talk, monkeypatch, wording)
 
     with wording.raises(ContractError, "my.toml", "register.write", "405 use POST"):
         talk(RAW, use, reply(200), reply(405, "use POST"))
+
+
+@pytest.mark.parametrize("origin", ["http://127.0.0.1:1/", "/", ""])
+def test_a_grant_may_be_a_link(talk, origin):
+    """The client stays with its node, and does not escape the link again."""
+    lock = """[client.lock]
+    acquire = { request = "POST /{key}/{ttl_s}", result = { id = "header:Location" } }
+    release = "DELETE {grant.id}?key={grant.key}"
+    """
+    use = calling("lock", ("acquire", "a/b", 1), ("release", lambda results: results[0]))
+    _, requests = talk(lock, use, reply(201, head=f"Location: {origin}locks/a%2Fb/7\r\n"))
+    assert requests[1] == "DELETE /locks/a%2Fb/7?key=a%2Fb"
