@@ -70,13 +70,13 @@ class Proxy(Relay):
         """Count the requests that have this text. All that a client sends until the server answers is one request.
 
         Args:
-            text: 12 to 40 letters, digits and dots. It is found as it is and in base64.
+            text: 12 to 40 letters, digits and dots. It is found as it is, in hex and in base64.
             first: number of the request with which losing begins, and from which on `requests` and `replies` are set.
         """
         data = text.encode()
         # Base64 has three forms of a text, by its place. Characters at the ends also depend on what is around it.
         coded = [base64.b64encode(b"\0" * start + data)[4 * (start > 0) :].rstrip(b"=")[:-1] for start in range(3)]
-        self._marks = (data, *coded)
+        self._marks = (data, data.hex().encode(), *coded)
         self._first = first
         self.heard = False
         self._forget()

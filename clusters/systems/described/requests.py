@@ -202,6 +202,8 @@ class Place:
             return found
         if self._encoding == "base64":
             found = base64.b64decode(found, validate=True).decode()
+        elif self._encoding == "hex":
+            found = bytes.fromhex(found).decode()
         return msgspec.json.decode(found or "null") if self._is_stored else found
 
 

@@ -13,7 +13,7 @@ import msgspec
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.systems.described.tables import require_known
 
-ENCODINGS: Final = ("text", "base64")
+ENCODINGS: Final = ("text", "base64", "hex")
 STORED: Final = frozenset({"value", "old", "new", "result"})
 """The arguments that a server stores. In a text they are always JSON, so that "1" comes back as "1" and not as 1."""
 
@@ -117,6 +117,8 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
 def _as_text(name: str, encoding: str | None, values: Values) -> str:
     value = values[name]
     text = value if isinstance(value, str) and name not in STORED else msgspec.json.encode(value).decode()
+    if encoding == "hex":
+        return text.encode().hex()
     return base64.b64encode(text.encode()).decode() if encoding == "base64" else text
 
 

@@ -220,3 +220,10 @@ def test_a_grant_may_be_a_link(talk, origin):
     use = calling("lock", ("acquire", "a/b", 1), ("release", lambda results: results[0]))
     _, requests = talk(lock, use, reply(201, head=f"Location: {origin}locks/a%2Fb/7\r\n"))
     assert requests[1] == "DELETE /locks/a%2Fb/7?key=a%2Fb"
+
+
+def test_hex_has_only_letters_and_digits(talk):
+    """A result can be decoded, too."""
+    use = calling("election", ("leader", "a -"))
+    text = ELECTION.replace("base64", "hex").replace("{election}", "{election:hex}")
+    assert talk(text, use, reply(200, '{"who": "622f", "term": 1}')) == ([Leadership("b/", 1)], ["GET /61202d"])

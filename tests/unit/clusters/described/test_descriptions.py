@@ -36,7 +36,7 @@ MISTAKES = {
     server("start = 5"): ["start", "string", "list", "integer"],
     server("start = ''"): ["start"],
     server("start = 'x {pears}'"): ["{pears}", "peers"],
-    server("start = 'x {ip:hex}'"): ["encoding"],
+    server("start = 'x {ip:oct}'"): ["encoding"],
     server("start = 'x \"y'"): ["quotation"],
     server("start = 'x > log'"): [">", "shell"],
     server("start = 'A=1 x'"): ["A=1"],
