@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -31,6 +31,7 @@ class Redelivery:
     """Each acknowledged task is handed out, and handed out again if its first claim has ended without a report.
 
     Detects: "lost task": a task is owed, and idle workers are told for `wait_s` after the faults that there is none.
+    Or its status says that it has ended, although it has no constraint and no worker can have got it.
 
     Cannot detect: the loss of a task that failed or was claimed twice, since retries may be limited and delayed; a loss
     that claims of unknown outcome explain. That is excused if such a claim ends a task by design, and unknown if not.
@@ -65,6 +66,9 @@ class Redelivery:
         """
         tasks = TaskHistory(history)
         logs = [log for log in tasks.logs.values() if log.task and log.submits[0].succeeded]
+        unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
+        if finding := _ended_unclaimed(logs, unknown):
+            return verdict_of(self.name, [finding])
         disconnected = self._disconnected(history)
         missing = [log for log in logs if self._is_owed(log, disconnected) and _last_state(log) not in _FINISHED]
         results = [checks.passed(self.name, tasks=sum(bool(log.grants) for log in logs))]
@@ -72,7 +76,6 @@ class Redelivery:
             results.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
         if not missing:
             return verdict_of(self.name, (), proved="No task was lost.", checks=results)
-        unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
         empty = _last_empty_claims(history, tasks)
         due = missing if self._is_prompt(logs) else [log for log in missing if not log.grants]
         lost = self._unexplained(due, logs, len(unknown), empty[0].begin) if empty else []
@@ -125,6 +128,26 @@ class Redelivery:
         telling = ("submitted", "gone") if keeps_finished else ("submitted",)
         needed = sum(2 if self.expires and not log.grants else 1 for log in missing)
         return [log for log in missing if _last_state(log, idle_ns) in telling] or (missing if needed > unknown else [])
+
+
+def _ended_unclaimed(logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Finding | None:
+    """Return a finding if more tasks have ended without a known claim than the unknown claims can have taken."""
+    ended = [
+        log
+        for log in logs
+        if _last_state(log) in _FINISHED and not (log.grants or log.unknown_claims)
+        if log.task and log.task.deadline_s is None and not (log.task.capabilities or log.task.excluded)
+    ]
+    begins = sorted(op.begin for op in unknown)
+    for count, log in enumerate(sorted(ended, key=lambda log: log.statuses[-1].end), 1):
+        status = log.statuses[-1]
+        if count > (claims := bisect_right(begins, status.end)):
+            summary = (
+                f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but no worker ever got "
+                f"it (such tasks until then: {count}; claims of unknown outcome: {claims})"
+            )
+            return Finding("lost task", summary, events_of(*log.submits, status), log.id, wrong=status)
+    return None
 
 
 def _last_state(log: TaskLog, since_ns: int = 0) -> str:

@@ -233,3 +233,16 @@ def test_a_queue_without_acknowledgements_hands_each_value_out_once(taken, unkno
     choices = itertools.product(range(4), repeat=unknown)
     is_valid = any(sorted(filter(None, [*taken, *unseen])) == [1, 2, 3] for unseen in choices)
     assert AtMostOnceQueue().check(history(done)).status == ("valid" if is_valid else "invalid")
+
+
+@given(st.lists(st.sampled_from([4, 8]), max_size=3), st.lists(st.sampled_from([2, 6, 10]), max_size=3), st.booleans())
+def test_a_task_ends_only_after_a_claim_or_its_deadline(failed_at, unknown_at, has_deadline):
+    """No worker is known to have got these tasks, so each needs its own earlier claim of unknown outcome."""
+    done = [Did("claim", None, {"worker": "w"}, "info", UNSET, at, at + 1) for at in unknown_at]
+    for name, at in zip("abc", failed_at, strict=False):
+        done.append(Did("submit", name, {"id": name, "deadline_s": 1 if has_deadline else None}, "ok", None, 0, 1))
+        done.append(Did("status", name, None, "ok", {"state": "failed"}, at, at + 1))
+    choices = itertools.permutations(unknown_at, len(failed_at))
+    is_explained = has_deadline or any(all(map(int.__lt__, claims, failed_at)) for claims in choices)
+    status = Redelivery(Features(has=["status"]), 10, expires=True).check(history(done)).status
+    assert (status != "invalid") == is_explained

@@ -82,6 +82,8 @@ class Service:
         name = next(self.numbers) if "server_ids" in self.features else task.id
         if not self.errs("drops", 0.3):
             self.rows[name] = Row(task)
+        if self.errs("buries", 0.1):
+            self.rows[name].failures = task.retries_max + 1
         return name
 
     def claim(self, client, worker, capabilities, task):
@@ -117,6 +119,8 @@ class Service:
 
     def status(self, client, task):
         row = self.rows.get(task)
+        if row and not row.is_done and row.failures > row.task.retries_max:
+            return TaskStatus("failed")
         state = row and ("completed" if row.is_done else "claimed" if row.until_s > now_s() else "submitted")
         return row and TaskStatus(state, result=row.result)
 

@@ -47,6 +47,7 @@ def test_a_correct_service_is_valid(tmp_path, form, seed):
         ("tokens", "stale heartbeat", "stale claim accepted"),
         ("tokens", "reopens", "stale claim accepted"),
         ("tokens", "drops", "lost task"),
+        ("tokens", "buries", "lost task"),
         ("epochs", "no priorities", "priority inversion"),
         ("at most once", "redelivers", "job ran twice"),
         ("at most once", "forgets", "lost task"),
