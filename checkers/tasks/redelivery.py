@@ -81,7 +81,7 @@ class Redelivery:
         lost = self._unexplained(due, logs, len(unknown), empty[0].begin) if empty else []
         what = f"the task {missing[0].id} was not handed out (tasks missing: {len(missing)})"
         if not asked_for(self.wait_s, [op.operation for op in empty]):
-            results.append(checks.not_checked(self.name, f"{what}, but the run ended too soon to call it lost"))
+            results.append(checks.not_checked(self.name, f"{what}, but {_why_undecided(tasks)}"))
         elif lost:
             return verdict_of(self.name, [_finding(lost, empty)])
         elif (not self.expires or "retries" in self.features) and _is_plausible(history, tasks, missing, unknown):
@@ -148,6 +148,17 @@ def _ended_unclaimed(logs: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> Find
             )
             return Finding("lost task", summary, events_of(*log.submits, status), log.id, wrong=status)
     return None
+
+
+def _why_undecided(tasks: TaskHistory) -> str:
+    """Return why workers were not told for long enough that there is no task."""
+    last = tasks.open_claims[-EMPTY_IN_A_ROW:]
+    if last and all(op.possible and not op.succeeded for op in last):
+        return (
+            f"the last claims had an unknown outcome ({last[0].events[-1].error or 'no answer'}). On an empty queue, a "
+            "claim must answer `no` within half a second"
+        )
+    return "the run ended too soon to call it lost"
 
 
 def _last_state(log: TaskLog, since_ns: int = 0) -> str:

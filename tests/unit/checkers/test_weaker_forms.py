@@ -246,3 +246,12 @@ def test_a_task_ends_only_after_a_claim_or_its_deadline(failed_at, unknown_at, h
     is_explained = has_deadline or any(all(map(int.__lt__, claims, failed_at)) for claims in choices)
     status = Redelivery(Features(has=["status"]), 10, expires=True).check(history(done)).status
     assert (status != "invalid") == is_explained
+
+
+def test_a_long_poll_is_named_as_the_reason_for_a_doubt():
+    """A longer run would not help."""
+    done = [Did("submit", "t", {"id": "t"}, "ok", None, 0, 1), Did(FINAL, None, {}, "ok", None, 9, 40, RUN)]
+    done += [Did("claim", None, {"worker": "w"}, "info", UNSET, at, at + 1) for at in range(10, 30)]
+    verdict = Redelivery(Features(has=[]), 10, expires=True).check(history(done))
+    assert verdict.status == "unknown"
+    assert any("empty queue" in check.why for check in verdict.checks)
