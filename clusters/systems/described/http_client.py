@@ -21,9 +21,6 @@ from kingslayer.clusters.systems.described.requests import told
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 
-_NOTHING: Final = (b"", b"null", b"[]", b"{}")
-"""The bodies with which a successful claim says that there is no task."""
-
 
 class HttpChannel:
     """Sends the requests of one client to one node; see Channel.
@@ -229,7 +226,7 @@ class TasksChannel(HttpChannel):
         """See Channel."""
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         answer = await self._send(method.name, arguments | {SESSION: session})
-        if method.name == "claim" and not answer.reply.may_be_cut and answer.reply.body.strip() in _NOTHING:
+        if method.name == "claim" and _has_nothing(answer.reply):
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
         result, self._session = answer.result(), session
         if isinstance(result, dict) and method.name == "status" and "state" in result:
@@ -288,6 +285,18 @@ CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
     "log": LogChannel,
 }
 """The channels of the facets that need more than one independent request for each call."""
+
+
+def _has_nothing(reply: Reply) -> bool:
+    """Return whether a body is empty, or JSON without a value, such as {"task": null}. Any value may be an error."""
+
+    def is_empty(found: Any) -> bool:
+        return all(map(is_empty, found.values())) if isinstance(found, dict) else found in (None, [])
+
+    try:
+        return is_empty(msgspec.json.decode(reply.body))
+    except (ValueError, RecursionError):
+        return not (reply.may_be_cut or reply.body.strip())
 
 
 def _flat(arguments: Arguments) -> Arguments:

@@ -22,7 +22,9 @@ HAPPENED: Final = (200, 201, 204)
 """The default of `ok`. 202 is missing: it promises only that the request may be done later."""
 
 HEADER: Final = "header:"
-LINE: Final = re.compile(r"([A-Z]+) +(?::(\d{1,5}))?(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)")
+LINE: Final = re.compile(
+    r"([A-Z]+) +(?::(\d{1,5}))?(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)"
+)
 """A path may begin with a link that the server has returned."""
 _ORIGIN: Final = re.compile(r"^(?:(?:https?:)?//[^/?]*)?/?")
 _ANSWER: Final = re.compile(r"([1-5]\d\d)(?: (.+))?", re.DOTALL)

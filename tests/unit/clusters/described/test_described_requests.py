@@ -227,3 +227,21 @@ def test_hex_has_only_letters_and_digits(talk):
     use = calling("election", ("leader", "a -"))
     text = ELECTION.replace("base64", "hex").replace("{election}", "{election:hex}")
     assert talk(text, use, reply(200, '{"who": "622f", "term": 1}')) == ([Leadership("b/", 1)], ["GET /61202d"])
+
+
+@pytest.mark.parametrize(
+    ("body", "outcome"),
+    [
+        *((body, Definite) for body in ("", "[ ]", '{"task": null}', '{"data": {"tasks": []}}')),
+        *((body, Indefinite) for body in ('{"task": null, "error": "timeout"}', '{"id": 0}', "busy")),
+    ],
+)
+def test_a_claim_without_any_value_has_found_no_task(talk, body, outcome):
+    """Any other answer may have taken one."""
+    tasks = """[client.tasks]
+    submit = "POST /{task.id}"
+    claim = { request = "POST /", result = { task = "/task/id" } }
+    complete = "DELETE /{claim.task}"
+    """
+    (result,), _ = talk(tasks, calling("tasks", ("claim", "w", [], None)), reply(200, body))
+    assert isinstance(result, outcome)
