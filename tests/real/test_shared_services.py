@@ -203,3 +203,13 @@ def test_a_server_starts_from_its_virtual_environment(program, tmp_path):
     (script := tmp_path / ".venv/bin/serve").write_text(f"#!{tmp_path}/.venv/bin/python\nimport app")
     script.chmod(0o755)
     judged(tmp_path, over(tmp_path, REDIS, program=program), "--nodes", "1", *SMALL, "--nemesis", "none", limit_s=1)
+
+
+def test_the_projects_modules_hide_nothing_from_a_script(tmp_path):
+    """A shell would not put the project's folder on the path of a script in another folder either."""
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / ".venv"], check=True)
+    (tmp_path / "socketserver.py").write_text("raise SystemExit('not the standard library')")
+    (tmp_path / "app").mkdir()
+    shutil.move(tmp_path / "replica.py", tmp_path / "app")
+    file = over(tmp_path, REDIS, program=".venv/bin/python -u app/replica.py")
+    judged(tmp_path, file, "--nodes", "1", *SMALL, "--nemesis", "none", limit_s=1)

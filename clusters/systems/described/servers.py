@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -119,7 +120,8 @@ class ProgramServers:
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """See Servers."""
         words = _words(self._commands, values)
-        return Launch([each for word in words for each in self._replaced.get(word, (word,))], self._env)
+        argv = [each for word in words for each in self._replaced.get(word, (word,))]
+        return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:
         """Copy a program with its libraries. One among `files` stays in its place: it may need the files around it."""
@@ -194,6 +196,13 @@ class ImageServers:
         hosts = {node.name: node.ip for node in nodes}
         root = Root(str(image.folder), image.workdir, values["name"], hosts, volumes=image.volumes)
         return Launch(argv, image.environment, root)
+
+
+def _runs_script(argv: Sequence[str]) -> bool:
+    """Return whether a command is like `python server.py`, which imports nothing from the working folder."""
+    return Path(argv[0]).name.startswith("python") and not any(
+        re.match(r"-[bBdOqsSuv]*[mc]", word) for word in takewhile(lambda word: not word.endswith(".py"), argv[1:])
+    )
 
 
 def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
