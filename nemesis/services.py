@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Cluster
-from kingslayer.nemesis.measure import PAUSE_S, restart_dead
+from kingslayer.nemesis.measure import PAUSE_S, log_sizes, restart_dead
 
 STABLE_S: Final = 0.5
 """A replica may notice a broken connection only at its next query, so it is watched for this long after a heal."""
@@ -24,7 +24,10 @@ def addresses(cluster: Cluster) -> list[str]:
 
 
 async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
-    """Start the servers that have ended, until none ends any more. Return evidence as `restart_dead` does."""
+    """Start the servers that have ended, until none ends any more. Return evidence as `restart_dead` does.
+
+    A new server has not met the fault, so the size of its log ends the excuse for panics.
+    """
     restarted: set[str] = set()
     for _ in range(STARTS_MAX):
         await asyncio.sleep(STABLE_S)
@@ -32,7 +35,7 @@ async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
         if not evidence["restarted"]:
             break
         restarted.update(evidence["restarted"])
-    return evidence | {"restarted": sorted(restarted)}
+    return evidence | {"restarted": sorted(restarted)} | await log_sizes(cluster, sorted(restarted))
 
 
 async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str, int]]:

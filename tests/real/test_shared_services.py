@@ -66,6 +66,11 @@ def test_replicas_that_exit_without_their_database_are_valid(service, tmp_path):
     logs = latest(tmp_path).path / "nodes"
     assert "panic" in (logs / "n1/server.log").read_text()
     assert (logs / "db/server.log").read_text().lower().count("ready to accept connections") == 2
+    events = latest(tmp_path).history().non_client_events
+    heals = [op.value["evidence"] for op in events if (op.f, op.type) == ("heal", "ok")]
+    excuse_ends = [heal["logs"].get(f"{node}/server.log") for heal in heals for node in heal["restarted"]]
+    assert excuse_ends
+    assert all(excuse_ends)
 
 
 def test_ordinary_faults_spare_a_database_without_a_disk(tmp_path):
