@@ -191,6 +191,9 @@ class ClusterSession:
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Show one line for each run, and one for each reason for which scenarios were skipped."""
         runs, unplayed = list(_runs(terminalreporter)), _unplayed(terminalreporter)
+        if not runs and any(report.when == "collect" for report in terminalreporter.stats.get("error", ())):
+            hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
+            terminalreporter.write_line(f"hint: {hint}", yellow=True)
         if not (runs or unplayed):
             return
         terminalreporter.section("consistency")

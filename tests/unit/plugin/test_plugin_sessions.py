@@ -281,3 +281,10 @@ def test_a_single_workload_gets_every_family(pytester: pytest.Pytester) -> None:
     record = json.loads((pytester.path / "store/latest/run.json").read_text())
     assert {step["kind"] for step in record["schedule"]["steps"]} == {*record["config"]["nemesis"]}
     assert len(record["config"]["nemesis"]) > 4
+
+
+def test_a_project_whose_own_tests_do_not_load_is_told_the_way_out(pytester: pytest.Pytester) -> None:
+    """Its packages are often in another environment than kingslayer."""
+    pytester.makepyfile(test_own="import not_installed_here")
+    result = pytester.runpytest("--cluster=3", "--cluster-backend=simulated", "--cluster-system=coordinator")
+    result.stdout.fnmatch_lines(["hint: *--pyargs kingslayer.workloads.suite"])
