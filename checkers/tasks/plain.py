@@ -105,7 +105,7 @@ class PlainClaims:
                 assert isinstance(first, ClaimHold)
                 assert isinstance(second, ClaimHold)
                 yield _conflict(log, first, second)
-            yield from _lost_early(log, holds if "owner_check" in features else holds[:1] * (len(holds) == 1))
+            yield from _lost_early(log, holds if "owner_check" in features or len(holds) == 1 else ())
         if features.is_at_most_once:
             yield from _ran_twice(log)
         if "epochs" in features:
