@@ -49,6 +49,10 @@ BACKLOG: Final = 2
 AWAITED_S: Final = 60.0
 """A run waits for abandoned tasks to come back if the timeout of a claim is at most this long."""
 
+LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
+"""What a worker tries after a freeze, in any order."""
+_DIE: Final = "die"
+
 _FIELDS: Final = {
     "priorities": "priority",
     "deadlines": "deadline_s",
@@ -108,17 +112,16 @@ class _Work(Source):
         name = self._workers[context.worker] = _name(context)
         while claims := self._board.held.get(name):
             claim = claims[-1]
-            if claim not in self._plans:
-                self._plans[claim] = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
-            if not (plan := self._plans[claim]):
-                self._forget(claim)
-                continue
+            drawn = [(f, context.time_ns + int(at_s * SECOND_NS)) for f, at_s in self._plan(context)]
+            plan = self._plans.setdefault(claim, drawn)  # stored seeds depend on a draw at each call
             if context.time_ns < plan[0][1]:
                 return Wait(plan[0][1])
             f, _ = plan.pop(0)
             if not plan:
                 self._forget(claim)
-            if f in ("complete", "fail"):
+            if f == _DIE:
+                continue
+            if f in ("complete", "fail") and (plan or not self._is_full):
                 context.on_end.append(partial(self._ended, claim))
             return self._report(claim, f)
         return self._ask(context, name)
@@ -135,17 +138,20 @@ class _Work(Source):
     def _plan(self, context: Context) -> list[tuple[str, float]]:
         """Return what a worker will do with a claim, and after how many seconds. It stops when the claim has ended."""
         random, features, timeout_s = self._random, self._features, self._timeout_s
-        chance, work_s = random.random(), random.random() * 0.1 * min(timeout_s, TIMEOUT_S)
-        may_linger = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S or context.worker % 4 == 1  # or soon all would wait
+        is_patient = self._is_full and not features.ttl_s  # the user has chosen the timeout for this run
+        usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
+        chance, work_s = random.random(), random.random() * 0.1 * usual_s
+        is_short = timeout_s <= STUCK_TIMEOUTS * TIMEOUT_S
+        may_linger = is_patient or is_short or context.worker % 4 == 1  # or soon all would wait
         if chance < 0.08 and may_linger:  # the worker freezes until the claim has ended, or nearly
-            tries = [f for f in ("complete", "fail", "heartbeat") if features.has_method("tasks", f)]
-            frozen_s = random.uniform(0.8, 3) * min(timeout_s, LONG_TTL_S)
-            return [(f, frozen_s) for f in random.sample(tries, len(tries))]
+            tries = [f for f in LATE_REPORTS if features.has_method("tasks", f)]
+            frozen_s = random.uniform(0.8, 3) * long_s
+            return [(f, frozen_s) for f in Random(chance).sample(tries, len(tries))]  # noqa: S311
         if chance < 0.13 and may_linger and "heartbeat" in features:
-            beats_s = [0.4 * min(timeout_s, LONG_TTL_S) * number for number in range(1, random.randint(3, 7))]
+            beats_s = [0.4 * long_s * number for number in range(1, random.randint(3, 7))]
             return [*(("heartbeat", at_s) for at_s in beats_s[:-1]), ("complete", beats_s[-1])]
         if chance >= 0.91:  # the worker dies
-            return [(DISCONNECT, work_s)] if features.needs_connection else []
+            return [(DISCONNECT if features.needs_connection else _DIE, work_s)]
         f = "complete" if chance < 0.7 else "fail" if chance < 0.83 else "offer"
         return [(f if features.has_method("tasks", f) else "complete", work_s)]
 

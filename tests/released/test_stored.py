@@ -124,7 +124,8 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
 
 @pytest.fixture
 def by_the_clock(monkeypatch):
-    """Switch off what 0.4.0 added to a run: waits, canaries and a longer last phase. Nothing else may differ."""
+    """Switch off what was added later: waits, canaries, late reports, a longer last phase. Nothing else may differ."""
+    monkeypatch.setattr("kingslayer.workloads.task_claim.LATE_REPORTS", ("complete",))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)

@@ -100,6 +100,8 @@ def test_a_worker_reports_on_what_it_holds_and_first_waits() -> None:
         if found.f in ("complete", "fail", "offer"):
             assert (found.key, found.value["epoch"]) == (f"t{number}", number + 1)
             reports[found.f] += 1
+        if board.held["w0"]:  # it was frozen, and its report was not accepted
+            assert {found.f, source.next(context).f} == {"complete", "fail"}
         assert not board.held["w0"]
     assert longest_ns > 2e9
     assert set(reports) == {"complete", "fail", "offer"}
