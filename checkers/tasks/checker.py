@@ -63,7 +63,7 @@ class Claims:
         Raises:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
-        found = first_of_each(findings(TaskHistory(history)), "key")
+        found = first_of_each(findings(TaskHistory(history, needs_epochs=True)), "key")
         proved = "No task was lost, and each was claimed by one worker at a time and completed at most once."
         return verdict_of(self.name, found, engine=ENGINE, proved=proved)
 

@@ -156,7 +156,7 @@ class TaskHistory:
         HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
     """
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, *, needs_epochs: bool = False) -> None:
         self.logs: dict[Any, TaskLog] = {}
         self.open_claims: list[TaskOp] = []
         self.refused: list[tuple[Any, TaskOp]] = []
@@ -164,6 +164,8 @@ class TaskHistory:
             if operation.invocation.f == DISCONNECT:
                 continue
             op = _read(history, operation)
+            if needs_epochs and op.claim and op.claim.epoch == UNNUMBERED:
+                raise _malformed(history, op.events[-1], "returns a claim without an epoch")
             if op.possible or op.found_none or op.f in (*ENDS, "heartbeat"):
                 self._add(op.task.id if op.task else operation.invocation.key, op)
 
