@@ -33,9 +33,11 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
     features = cluster.info.features_of(name)
     if name not in cluster.info.features:
         return None
-    if features.ends or name not in TTLS_S or not cluster.info.is_described:
+    if features.ends or not cluster.info.is_described:
         return features
-    if name == "tasks" and features.is_full(name):
+    if name == "queue":  # it only makes a client reconnect after a dequeue without an answer, which is always safe
+        return replace(features, ends=("ttl", "connection"))
+    if name not in TTLS_S or (name == "tasks" and features.is_full(name)):
         return features
     for node in cluster.names:
         with suppress(OpError, OSError):  # perhaps only another node serves

@@ -1,14 +1,19 @@
 """A description shows its optional parts by its requests, and a wrong statement about them is refused."""
 
+import asyncio
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from kingslayer import Features, SystemInfo
+from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import PARTS, PROMISES
 from kingslayer.clusters.systems.described.system import system_class
+from kingslayer.harness.subjects.cluster.features import features_of
+from kingslayer.workloads.queue import QueueWorkload
+from tests.unit.clusters.described.described import described
 from tests.wording import gives
 
 ROOT = Path(__file__).parents[4]
@@ -67,3 +72,10 @@ def test_wrong_features_in_python_are_an_error(stated):
     """They are not ignored."""
     with pytest.raises(ContractError):
         SystemInfo(features=stated).features_of("lock")
+
+
+def test_the_queue_of_a_program_may_keep_a_value_for_its_connection(tmp_path):
+    """RabbitMQ does, so a client that stayed connected after a lost answer would make the value look lost."""
+    system = described(tmp_path, '[client]\nprogram = "true"\nfacets = ["queue"]')
+    found = features_of(SimpleNamespace(info=system.info), RunConfig(system="x"), QueueWorkload({}))
+    assert asyncio.run(found).needs_connection
