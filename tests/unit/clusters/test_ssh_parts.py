@@ -99,12 +99,12 @@ def test_a_host_that_can_do_everything() -> None:
 def test_what_a_host_lacks_leaves_out_faults(wording) -> None:
     """Each reason is given by the part of the node that is not possible."""
     lacks = abilities("a", LOOK.replace("iptables yes\n", "")).lacks
-    assert lacks == dict.fromkeys(("links", "packets"), lacks["links"])
+    assert lacks == dict.fromkeys(("links", "queries", "packets"), lacks["links"])
     wording(lacks["links"], "iptables")
     assert abilities("a", LOOK.replace("root yes", "root sudo")).rights == "sudo"
     user = abilities("a", LOOK.replace("root yes", "root no"))
     assert user.rights == "user"
-    assert user.lacks == dict.fromkeys(("links", "packets", "disk"), user.lacks["disk"])
+    assert user.lacks == dict.fromkeys(("links", "queries", "packets", "disk"), user.lacks["disk"])
     wording(user.lacks["disk"], "root", "sudo")
 
 
