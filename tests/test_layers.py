@@ -113,6 +113,20 @@ def test_no_imports_go_round() -> None:
     assert list(circles(graph)) == []
 
 
+def test_the_folders_of_the_harness_form_no_cycle() -> None:
+    """No chain of imports leads back to its folder. Imports by name, with `import_module`, count too."""
+    prefix, graph = "kingslayer.harness.", dict[str, set[str]]()
+    for path in product_files():
+        if (module := module_name(path)).startswith(prefix):
+            names, text, folder = own_imports(path), (ROOT / path).read_text(), module.split(".")[2]
+            if "import_module(" in text:
+                names |= set(re.findall(r"kingslayer[\w.]+", text)) & MODULES
+            imported = {name.split(".")[2] for name in names if name.startswith(prefix)}
+            graph.setdefault(folder, set()).update(imported - {folder})
+    assert "run" in graph["subjects"]
+    assert list(circles(graph)) == []
+
+
 def circles(graph: dict[str, set[str]]) -> Iterator[list[str]]:
     """Yield one circle for each module from which some chain of imports comes back to a module above it."""
     done: set[str] = set()

@@ -27,7 +27,7 @@ NEED_LINUX = (
     "clusters/backends/ssh/*",
     "harness/batch/hunt/headroom.py",  # only behind its can_look()
     "harness/exact/*",
-    "harness/places/engine/main.py",
+    "harness/subjects/cluster/sandboxed/container.py",
     "harness/subjects/jobs/*",
     "harness/subjects/library/fork_server.py",
     "harness/subjects/library/processes.py",

@@ -218,7 +218,7 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
     `kingslayer replay` needs on another machine.
     """
     if to == "exact":
-        from kingslayer.harness.exact import export as exact
+        from kingslayer.harness.replays import export as exact
 
         output.Console()  # shows what it waits for
         say(one_line(str(exact.export(path, target))))

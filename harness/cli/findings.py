@@ -83,7 +83,7 @@ def shrink(
 
 def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: int, scheduler: str) -> int:
     from kingslayer.harness.batch.place import Place
-    from kingslayer.harness.exact import search
+    from kingslayer.harness.batch.shrink import exact_search as search
     from kingslayer.harness.exact.choice import replay_command
 
     place = Place(jobs if options.is_typed("jobs") else 0, scheduler)

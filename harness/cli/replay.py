@@ -42,7 +42,8 @@ def replay(path: Path, until: float | None, store: Path) -> int:
 
     require_host()
     from kingslayer.harness.batch.scratch import scratch_folder
-    from kingslayer.harness.exact import export, frozen, replay
+    from kingslayer.harness.replays import export, replay
+    from kingslayer.harness.subjects.cluster.sandboxed import frozen
 
     with scratch_folder() as scratch:
         stored = export.unpack(path, Path(scratch.path)) if path.is_file() else replay.read(path)

@@ -1,22 +1,18 @@
-"""What a sandbox is, and which one a run needs."""
+"""The interface of a sandbox, and the job that it runs."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 from contextlib import AbstractAsyncContextManager
-from importlib import import_module
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
-from kingslayer.api.protocols import Backend, System
+from kingslayer.api.protocols import Backend
 from kingslayer.clusters.backends.programs import Program
+from kingslayer.compat import forwarding
 from kingslayer.options.config import RunConfig
-
-_PLACES: Final[tuple[str, ...]] = ("kingslayer.harness.exact.choice", "kingslayer.harness.places.engine.choice")
-"""Modules with a function `sandbox_for(config, system)`, which returns a Sandbox or None. The first one is taken."""
 
 
 class Job(msgspec.Struct, frozen=True):
@@ -43,7 +39,7 @@ class Job(msgspec.Struct, frozen=True):
 
 
 class Sandbox(ABC):
-    """A place that shares no files and no network with this process. It is made anew for each run.
+    """An environment that shares no files and no network with this process. It is made anew for each run.
 
     Attributes:
         backend: stands for the backend inside while the run is planned. Only its `name` and `lacks` are used.
@@ -74,10 +70,4 @@ class Sandbox(ABC):
         """
 
 
-def sandbox_of(config: RunConfig, system: System) -> Sandbox | None:
-    """Return the sandbox in which a run of a cluster is done; None if this process does it. This changes nothing.
-
-    Raises:
-        HarnessError: the run needs one that is not possible.
-    """
-    return next(filter(None, (import_module(name).sandbox_for(config, system) for name in _PLACES)), None)
+forwarding.restore(__name__)

@@ -21,7 +21,7 @@ import pytest
 
 from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
-from kingslayer.harness.exact import replay
+from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import pace

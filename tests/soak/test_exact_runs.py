@@ -17,7 +17,8 @@ import msgspec
 import pytest
 
 from kingslayer.harness.batch import children
-from kingslayer.harness.exact import emulator, replay
+from kingslayer.harness.exact import emulator
+from kingslayer.harness.replays import replay
 from kingslayer.nemesis.families import FAMILIES
 from tests.real.dask_fleet import local_scheduler
 from tests.real.judged import COMMAND

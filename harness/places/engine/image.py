@@ -26,7 +26,7 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.shared.server import ServerSystem
 from kingslayer.text.extras import CLIENTS
 
-MAIN: Final = "kingslayer.harness.places.engine.main"
+MAIN: Final = "kingslayer.harness.subjects.cluster.sandboxed.container"
 PYTHON: Final = "3.11"
 SITE: Final = "usr/lib/python3/dist-packages"
 KEEP_HOURS: Final = 7 * 24

@@ -23,7 +23,7 @@ from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.packages import answers
 from kingslayer.harness.places.caller import SandboxedRun
 from kingslayer.harness.places.files import user_files
-from kingslayer.harness.places.sandbox import Job, Sandbox, sandbox_of
+from kingslayer.harness.places.sandbox import Job, Sandbox
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.signals.hooks import LIMITS_S, call, is_users
@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
+from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.scenario import why_unplayable
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory

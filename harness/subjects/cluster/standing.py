@@ -17,7 +17,6 @@ from kingslayer import nemesis
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.api.protocols import Backend, Node, System
 from kingslayer.compat import forwarding
-from kingslayer.harness.places.sandbox import sandbox_of
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import alarms_end, all_end, certainly, may_block_s, stopped_by_signals, unless
@@ -25,6 +24,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.harness.subjects.cluster.session import run as run_alone
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject

@@ -265,6 +265,14 @@ MODULES = {
     "kingslayer.nemesis.library_server": "kingslayer.nemesis.roles",
     "kingslayer.harness.batch.local_workers": "kingslayer.harness.batch.local_executor",
     "kingslayer.harness.batch.dask_workers": "kingslayer.harness.batch.dask_executor",
+    # 0.3.0
+    "kingslayer.harness.exact.search": "kingslayer.harness.batch.shrink.exact_search",
+    "kingslayer.harness.places.inside": "kingslayer.harness.subjects.cluster.sandboxed.inside",
+    "kingslayer.harness.places.engine.main": "kingslayer.harness.subjects.cluster.sandboxed.container",
+    "kingslayer.harness.exact.guest": "kingslayer.harness.subjects.cluster.sandboxed.guest",
+    "kingslayer.harness.exact.frozen": "kingslayer.harness.subjects.cluster.sandboxed.frozen",
+    "kingslayer.harness.exact.replay": "kingslayer.harness.replays.replay",
+    "kingslayer.harness.exact.export": "kingslayer.harness.replays.export",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 
@@ -340,6 +348,8 @@ NAMES: dict[str, str | Adapted] = {
     # 0.2.0
     "kingslayer.options.config:RunConfig.is_of_library": Adapted("kingslayer:RunConfig.subject", "IS_OF_LIBRARY"),
     "kingslayer.api.errors:is_mistake": "kingslayer.history.unexpected:names_a_mistake",
+    # 0.3.0
+    "kingslayer.harness.places.sandbox:sandbox_of": "kingslayer.harness.subjects.cluster.sandboxed.choice:sandbox_of",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
 

@@ -15,12 +15,13 @@ import pytest
 from kingslayer.api.errors import ClusterError, HistoryError, InternalError, UsageError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.packages.binaries import sha256
-from kingslayer.harness.exact import backend, box, emulator, export, images, replay, system_files
+from kingslayer.harness.exact import backend, box, emulator, images, system_files
 from kingslayer.harness.exact.emulator import Parts
 from kingslayer.harness.exact.machine import Machine
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places import messages
 from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.replays import export, replay
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
 from kingslayer.harness.run.stored_paths import UnsafePath

@@ -15,10 +15,11 @@ from click.testing import CliRunner
 from kingslayer.harness.batch import local_executor
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.shrink import exact_search as search
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.cli import findings
 from kingslayer.harness.cli.output import Console
-from kingslayer.harness.exact import emulator, search
+from kingslayer.harness.exact import emulator
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.text import progress
 

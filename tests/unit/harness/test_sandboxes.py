@@ -27,7 +27,9 @@ from kingslayer.options.config import RunConfig
 SERVE = """
 import os, sys, msgspec
 from kingslayer.clusters.backends.in_process import MemoryBackend
-from kingslayer.harness.places import inside, messages, sandbox
+from kingslayer.harness.subjects.cluster.sandboxed import inside
+from kingslayer.harness.places import messages
+from kingslayer.harness.places import sandbox
 os.environ["TMPDIR"] = sys.argv[1]
 job = msgspec.json.decode(sys.stdin.buffer.readline(), type=sandbox.Job)
 def send(line):

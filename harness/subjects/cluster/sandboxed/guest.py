@@ -23,12 +23,12 @@ from msgspec.structs import replace
 from kingslayer.clusters import agent, systems
 from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.volume import call
-from kingslayer.harness.exact import box, frozen
+from kingslayer.harness.exact import box
 from kingslayer.harness.exact.backend import GuestBackend
 from kingslayer.harness.exact.machine import AT_WAKE_UP, DISKS_US, Machine
-from kingslayer.harness.places import inside
 from kingslayer.harness.places.sandbox import Job
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.sandboxed import frozen, inside
 
 BOX: Final = "/dev/disk4"
 BLOCK_BYTES: Final = 4096

@@ -20,9 +20,9 @@ from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.rights import SERVER
 from kingslayer.harness.exact import agents
-from kingslayer.harness.places.inside import PIECE_BYTES
 from kingslayer.harness.places.messages import Ended, Piece, Recorded, encode
 from kingslayer.harness.subjects.cluster.data_folders import add_file
+from kingslayer.harness.subjects.cluster.sandboxed.inside import PIECE_BYTES
 
 FOLDER: Final = "frozen"
 DUMP_S: Final = 3.0

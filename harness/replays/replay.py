@@ -16,7 +16,7 @@ import msgspec
 from kingslayer.api.errors import HarnessError, HistoryError, InternalError, UsageError
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.exact import box, emulator, frozen, images, place, run_files
+from kingslayer.harness.exact import box, emulator, images, place, run_files
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places.caller import SandboxedRun
 from kingslayer.harness.places.sandbox import Job
@@ -28,6 +28,7 @@ from kingslayer.harness.run.store import HISTORY, RunFolder
 from kingslayer.harness.signals import interrupt
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.criteria import criteria
+from kingslayer.harness.subjects.cluster.sandboxed import frozen
 from kingslayer.history.op import END, RUN, Op
 from kingslayer.options.config import RunRecord
 from kingslayer.options.limits import cut

@@ -97,7 +97,7 @@ def main() -> None:
         for end in ("in", "out"):
             os.mkfifo(f"{node.PIPES}/{name}.{end}", 0o600)
     os.write(output.fileno(), b"ready\n")
-    from kingslayer.harness.places.inside import serve  # it loads while the nodes start
+    from kingslayer.harness.subjects.cluster.sandboxed.inside import serve  # it loads while the nodes start
 
     backend = SiblingBackend(msgspec.json.decode(orders.readline(), type=Nodes))
     lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()

@@ -16,8 +16,9 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError, HistoryError
 from kingslayer.clusters.packages.fetch import progress
-from kingslayer.harness.exact import images, replay
+from kingslayer.harness.exact import images
 from kingslayer.harness.exact.place import EXACT
+from kingslayer.harness.replays import replay
 from kingslayer.harness.run.store import HISTORY, RUN
 
 FORMAT: Final = "exact"
