@@ -56,6 +56,12 @@ class Answer(NamedTuple):
     error: Exception | None = None
     last: bool = True
 
+    def result(self) -> Any:
+        """Return the value, or raise the error."""
+        if self.error is not None:
+            raise self.error
+        return self.value
+
 
 def encode(message: Any) -> bytes:
     """Return a message as bytes."""

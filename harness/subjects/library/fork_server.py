@@ -19,13 +19,14 @@ import sys
 import traceback
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_file_location
 from typing import Any, Final, NamedTuple
 
-from kingslayer.api.errors import Indefinite
-from kingslayer.clusters.processes.frames import Answer, Cancel, decode, encode, portable
+from kingslayer.clusters.processes.channel import Callee
+from kingslayer.clusters.processes.frames import encode
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.library.instance import Instance
 from kingslayer.harness.subjects.shared.traps import Trap
@@ -71,39 +72,25 @@ class _Finder(NamedTuple):
 class _Worker:
     """Does the requests of the harness."""
 
-    def __init__(self, writer: asyncio.StreamWriter) -> None:
-        self._writer = writer
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+    def __init__(self, channel: Callee) -> None:
+        self._channel = channel
         self._trapped: dict[int, asyncio.Future[bool]] = {}
 
-    def take(self, message: Request | GoOn | Cancel) -> None:
+    def handle(self, message: Request | GoOn) -> None:
         if isinstance(message, Request):
-            task = self._tasks[message.number] = asyncio.create_task(self._do(message))
-            task.add_done_callback(lambda _: self._tasks.pop(message.number))
-        elif isinstance(message, GoOn):
-            if (decision := self._trapped.pop(message.number, None)) and not decision.done():
-                decision.set_result(message.is_cancelled)
-        elif message.number in self._tasks:
-            self._tasks[message.number].cancel()
-
-    async def _do(self, request: Request) -> None:
-        try:
-            answer = Answer(request.number, await contained(self._call, request))
-        except asyncio.CancelledError:
-            answer = Answer(request.number, error=Indefinite("the client cancelled it"))
-        except Exception as error:  # the harness decides what it means
-            answer = Answer(request.number, error=portable(error))
-        self._writer.write(encode(answer))
+            self._channel.start(message.number, partial(contained, self._call, message))
+        elif (decision := self._trapped.pop(message.number, None)) and not decision.done():
+            decision.set_result(message.is_cancelled)
 
     async def _call(self, request: Request) -> Any:
         async def reached(place: str) -> bool:
             decision = self._trapped[request.number] = asyncio.get_running_loop().create_future()
-            self._writer.write(encode(Answer(request.number, place, last=False)))
+            self._channel.send_partial(request.number, place)
             return bool(await decision)
 
         def block(place: str) -> None:
-            self._writer.write(encode(Answer(request.number, place, last=False)))
-            select.select([self._writer.get_extra_info("socket")], [], [])  # until GoOn comes
+            self._channel.send_partial(request.number, place)
+            select.select([self._channel.writer.get_extra_info("socket")], [], [])  # until GoOn comes
 
         match request.method:
             case "load":
@@ -120,16 +107,14 @@ class _Worker:
             return await self._instance.call(request.method, request.args, trap)
         finally:
             if trap is not None and trap.passed:
-                self._writer.write(encode(Answer(request.number, {*trap.passed}, last=False)))
+                self._channel.send_partial(request.number, {*trap.passed})
 
 
 async def _work(channel: socket.socket) -> None:
     reader, writer = await asyncio.open_connection(sock=channel)
     writer.write(encode(os.getpid()))
-    worker = _Worker(writer)
-    with suppress(EOFError, ConnectionError):
-        while True:
-            worker.take(await decode(reader))
+    callee = Callee(reader, writer)
+    await callee.serve(_Worker(callee).handle)
     os._exit(0)  # the end of the event loop would wait for the user's tasks
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import signal
 import socket
@@ -17,7 +16,8 @@ import cloudpickle
 
 from kingslayer.api.errors import ClientError, ClusterError, Indefinite, OpError, UsageError, describe
 from kingslayer.clusters.agent.processes import state_of
-from kingslayer.clusters.processes.frames import Answer, Cancel, decode, encode
+from kingslayer.clusters.processes.channel import Caller
+from kingslayer.clusters.processes.frames import decode
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.harness.subjects.library import fork_server
 from kingslayer.harness.subjects.library.fork_server import GoOn, Modules, Request
@@ -77,9 +77,8 @@ class _Forked(Process):
     def __init__(self, pid: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         super().__init__()
         self.pid = pid
-        self._writer, self._numbers = writer, itertools.count()
-        self._waiting: dict[int, asyncio.Queue[Answer]] = {}
-        self._reader = asyncio.create_task(self._read(reader))
+        self._writer = writer
+        self._channel = Caller(reader, writer, lambda: self._end(is_killed=False))
 
     async def open(self, name: str, *address: str) -> Any:
         """See Instance.open."""
@@ -97,24 +96,15 @@ class _Forked(Process):
         """
         if self.has_ended:
             raise Indefinite("the worker's process has ended")
-        number = next(self._numbers)
-        answers = self._waiting[number] = asyncio.Queue()
-        try:
-            self._send(Request(number, method, args, trap.aim if trap else None))
+        number = self._channel.next_number()
+        with self._channel.call(number, Request(number, method, args, trap.aim if trap else None)) as answers:
             while not (answer := await answers.get()).last:
                 assert trap is not None
                 if isinstance(answer.value, set):
                     trap.passed.update(answer.value)
                 else:
-                    self._send(GoOn(number, await trap.reached(answer.value)))
-        except asyncio.CancelledError:
-            self._send(Cancel(number))
-            raise
-        finally:
-            del self._waiting[number]
-        if answer.error is not None:
-            raise answer.error
-        return answer.value
+                    self._channel.send(GoOn(number, await trap.reached(answer.value)))
+        return answer.result()
 
     def signal(self, number: int) -> None:
         """Send a signal to the process and its children. Its id is not used again before the fork server removes it."""
@@ -129,30 +119,14 @@ class _Forked(Process):
 
     def disconnect(self) -> None:
         """Close the channel to a process that has ended."""
-        self._reader.cancel()
+        self._channel.reading.cancel()
         self._writer.transport.abort()
 
-    def _send(self, message: object) -> None:
-        if not self.has_ended:
-            self._writer.write(encode(message))
-
-    async def _read(self, reader: asyncio.StreamReader) -> None:
-        with suppress(EOFError, ConnectionError):
-            while True:
-                answer: Answer = await decode(reader)
-                if answers := self._waiting.get(answer.number):
-                    answers.put_nowait(answer)
-        self._end(is_killed=False)
-
     def _end(self, is_killed: bool) -> None:
-        if not self.has_ended:
-            error = (
-                Indefinite("the worker was killed")
-                if is_killed
-                else ClientError("the worker's process exited unexpectedly")
-            )
-            for number, answers in self._waiting.items():
-                answers.put_nowait(Answer(number, error=error))
+        if is_killed:
+            self._channel.fail(Indefinite("the worker was killed"))
+        else:
+            self._channel.fail(ClientError("the worker's process exited unexpectedly"))
         super()._end(is_killed)
 
 

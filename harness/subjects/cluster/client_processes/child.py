@@ -11,19 +11,18 @@ import os
 import sys
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from kingslayer.api.capabilities import KnowsNodes
-from kingslayer.api.errors import Indefinite
+from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import (
     ALIVE,
     Answer,
     Ask,
-    Cancel,
     Forget,
     decode,
     encode,
-    portable,
 )
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.cluster.registry import make_system
@@ -40,14 +39,7 @@ class Address:
 
 
 class Setting(NamedTuple):
-    """What a client process needs to create facets.
-
-    Attributes:
-        harness: process id of the harness.
-        system, version: the system under test.
-        options: of the run.
-        nodes: by name.
-    """
+    """What a client process needs to create facets: the system under test, its options, and its nodes by name."""
 
     system: str
     version: str
@@ -65,24 +57,18 @@ def _tell_nodes(system: object, setting: Setting) -> None:
 
 
 class _Child:
-    def __init__(self, setting: Setting, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, setting: Setting, channel: Callee) -> None:
         self._setting = setting
         system = make_system(setting.system, setting.version, setting.options)
         _tell_nodes(system, setting)
         self._system_facets = system.facets
-        self._writer = writer
+        self._channel = channel
         self._facets: dict[int, Any] = {ALIVE: _Alive()}
-        self._tasks: dict[int, asyncio.Task[None]] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
-    def take(self, message: Ask | Cancel | Forget) -> None:
+    def handle(self, message: Ask | Forget) -> None:
         if isinstance(message, Ask):
-            task = asyncio.create_task(self._do(message))
-            self._tasks[message.number] = task
-            task.add_done_callback(lambda _: self._tasks.pop(message.number))
-        elif isinstance(message, Cancel):
-            if message.number in self._tasks:
-                self._tasks[message.number].cancel()
+            self._channel.start(message.number, partial(contained, self._call, message))
         elif (facet := self._facets.pop(message.facet, None)) is not None:  # it may not have been opened yet
             task = asyncio.create_task(contained(facet.close))
             self._closing.add(task)
@@ -92,15 +78,6 @@ class _Child:
         self._closing.discard(task)
         if not task.cancelled():
             task.exception()  # retrieved and ignored: closing cannot change what was recorded
-
-    async def _do(self, ask: Ask) -> None:
-        try:
-            self._say(Answer(ask.number, await contained(self._call, ask)))
-        except asyncio.CancelledError:
-            self._say(Answer(ask.number, error=Indefinite("cancelled")))
-            raise
-        except Exception as error:  # the harness decides what it means
-            self._say(Answer(ask.number, error=portable(error)))
 
     async def _call(self, ask: Ask) -> Any:
         """Return the result of a call. If the method yields values, send each as an answer of its own."""
@@ -114,12 +91,9 @@ class _Child:
         if not isinstance(result, AsyncIterator):
             return await result
         async for item in result:
-            self._say(Answer(ask.number, item, last=False))
-            await self._writer.drain()
+            self._channel.send_partial(ask.number, item)
+            await self._channel.writer.drain()
         return None
-
-    def _say(self, answer: Answer) -> None:
-        self._writer.write(encode(answer))
 
 
 async def _serve() -> None:
@@ -129,13 +103,10 @@ async def _serve() -> None:
     transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, os.fdopen(1, "wb"))
     writer = asyncio.StreamWriter(transport, protocol, None, loop)
     setting: Setting = await decode(reader)
-    child = _Child(setting, writer)
+    channel = Callee(reader, writer)
+    child = _Child(setting, channel)
     writer.write(encode(Answer(0)))
-    while True:
-        try:
-            child.take(await decode(reader))
-        except asyncio.IncompleteReadError:
-            return
+    await channel.serve(child.handle)
 
 
 def main() -> None:

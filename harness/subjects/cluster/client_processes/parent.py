@@ -7,7 +7,6 @@ pause inside the harness could not do that. Calls to a stopped process wait, and
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator, Sequence
@@ -17,14 +16,12 @@ from typing import Any, Final
 from kingslayer.api.errors import ClusterError, Indefinite
 from kingslayer.api.protocols import Node
 from kingslayer.checkers.words import how_ended
+from kingslayer.clusters.processes.channel import Caller
 from kingslayer.clusters.processes.frames import (
     ALIVE,
     Answer,
     Ask,
-    Cancel,
     Forget,
-    decode,
-    encode,
 )
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.harness.subjects.cluster.client_processes.child import Address, Setting
@@ -55,18 +52,13 @@ class Host:
     def __init__(self, name: str, command: Supervised, process: asyncio.subprocess.Process) -> None:
         self.name = name
         self._command, self._process = command, process
-        self._numbers = itertools.count(1)
-        self._waiting: dict[int, asyncio.Queue[Answer]] = {}
-        self._gone = False
-        self._reader = asyncio.create_task(self._read())
+        assert process.stdin is not None
+        assert process.stdout is not None
+        self.channel = Caller(process.stdout, process.stdin, self._fail_calls)
 
     @classmethod
     async def start(cls, name: str, setting: Setting) -> Host:
         """Start a process, and wait until it can create facets.
-
-        Args:
-            name: of the process.
-            setting: what it creates facets from.
 
         Raises:
             ClusterError: it does not answer.
@@ -78,12 +70,11 @@ class Host:
             command.end()
             raise
         host = cls(name, command, process)
-        ready = host.expect(0)
-        host.send(setting)
         try:
-            async with asyncio.timeout(START_S):
-                await command.started()
-                answer = await ready.get()
+            with host.channel.call(0, setting) as answers:
+                async with asyncio.timeout(START_S):
+                    await command.started()
+                    answer = await answers.get()
         except TimeoutError:
             answer = Answer(0, error=Indefinite(f"no answer within {START_S:g} s"))
         except BaseException:
@@ -101,30 +92,6 @@ class Host:
         """Its process id."""
         return self._command.pid
 
-    def number(self) -> int:
-        """Return a new number for a call or a facet."""
-        return next(self._numbers)
-
-    def expect(self, number: int) -> asyncio.Queue[Answer]:
-        """Return the queue that will receive the answers to a call."""
-        queue = self._waiting[number] = asyncio.Queue()
-        return queue
-
-    def forget(self, number: int) -> None:
-        """Ignore further answers to a call."""
-        self._waiting.pop(number, None)
-
-    def send(self, message: Any) -> None:
-        """Send a message.
-
-        Raises:
-            ConnectionError: the process has ended.
-        """
-        assert self._process.stdin is not None
-        if self._gone or self._process.stdin.is_closing():
-            raise ConnectionError(_GONE)
-        self._process.stdin.write(encode(message))
-
     def signal(self, number: int) -> None:
         """Send a signal to the process, if it still runs."""
         self._command.signal(number)
@@ -139,27 +106,19 @@ class Host:
         Raises:
             ClusterError: it has ended.
         """
-        await asyncio.shield(self._reader)
+        await asyncio.shield(self.channel.reading)
         raise ClusterError(f"the client process {self.name} {how_ended(await self._process.wait())}", LOST)
 
     async def end(self) -> None:
         """Kill the process, even if it is stopped."""
         self._command.end()
         await self._process.wait()
-        self._reader.cancel()
-        await asyncio.gather(self._reader, return_exceptions=True)
+        self._fail_calls()
+        self.channel.reading.cancel()
+        await asyncio.gather(self.channel.reading, return_exceptions=True)
 
-    async def _read(self) -> None:
-        assert self._process.stdout is not None
-        try:
-            while True:
-                answer: Answer = await decode(self._process.stdout)
-                if queue := self._waiting.get(answer.number):
-                    queue.put_nowait(answer)
-        except asyncio.IncompleteReadError:
-            self._gone = True
-            for number, queue in self._waiting.items():
-                queue.put_nowait(Answer(number, error=Indefinite(_GONE)))
+    def _fail_calls(self) -> None:
+        self.channel.fail(Indefinite(_GONE))
 
 
 class HostedFacet:
@@ -167,7 +126,7 @@ class HostedFacet:
 
     def __init__(self, host: Host, name: str, node: str) -> None:
         self._host = host
-        self._facet = host.number()
+        self._facet = host.channel.next_number()
         self._name = name
         self._node = node
 
@@ -177,8 +136,7 @@ class HostedFacet:
 
     async def close(self) -> None:
         """Close the facet, as soon as its process runs."""
-        with contextlib.suppress(ConnectionError):
-            self._host.send(Forget(self._facet))
+        self._host.channel.send(Forget(self._facet))
 
     async def alive(self) -> None:
         """Wait until its process runs, that is, until the client is not frozen."""
@@ -195,15 +153,16 @@ class _Pending:
 
     def __init__(self, host: Host, facet: int, method: str, args: tuple[Any, ...]) -> None:
         self._host = host
-        self._ask = Ask(host.number(), facet, method, args)
+        self._ask = Ask(host.channel.next_number(), facet, method, args)
         self._stream: AsyncGenerator[Any, None] | None = None
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._once().__await__()
 
     async def _once(self) -> Any:
-        with self._asked() as answers:
-            return _value(await answers.get())
+        with self._host.channel.call(self._ask.number, self._ask) as answers:
+            answer = await answers.get()
+        return answer.result()
 
     def __aiter__(self) -> AsyncIterator[Any]:
         return self
@@ -219,29 +178,10 @@ class _Pending:
             await self._stream.aclose()
 
     async def _items(self) -> AsyncGenerator[Any, None]:
-        with self._asked() as answers:
+        with self._host.channel.call(self._ask.number, self._ask) as answers:
             while not (answer := await answers.get()).last:
-                yield _value(answer)
-            _value(answer)
-
-    @contextlib.contextmanager
-    def _asked(self) -> Iterator[asyncio.Queue[Answer]]:
-        """Send the call, and cancel it at the end. Cancelling a finished call does nothing."""
-        number = self._ask.number
-        answers = self._host.expect(number)
-        try:
-            self._host.send(self._ask)
-            yield answers
-        finally:
-            self._host.forget(number)
-            with contextlib.suppress(ConnectionError):
-                self._host.send(Cancel(number))
-
-
-def _value(answer: Answer) -> Any:
-    if answer.error is not None:
-        raise answer.error
-    return answer.value
+                yield answer.result()
+        answer.result()
 
 
 class Hosts:
@@ -256,12 +196,7 @@ class Hosts:
         self._turn: Iterator[Host] = iter(())
 
     async def start(self, count: int, config: RunConfig, nodes: Sequence[Node]) -> None:
-        """Start the processes.
-
-        Args:
-            count: how many.
-            config: of the run.
-            nodes: to which their facets connect.
+        """Start `count` processes whose facets connect to these nodes.
 
         Raises:
             ClusterError: a process does not start.
