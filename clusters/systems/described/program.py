@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import types
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import closing, suppress
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, cast
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader
-from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.systems.described.exchanges import shown, tell
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.methods import Method
 
 LINE_BYTES_MAX: Final = 1 << 24
-STDERR_BYTES: Final = 2000
 OPEN_S: Final = 10.0
 """How long a program may take to start and to answer `open`."""
 NEXT_S: Final = 0.02
@@ -65,130 +61,88 @@ class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 _decode: Final = msgspec.json.Decoder(Answer).decode
 
 
-class _Process(asyncio.SubprocessProtocol):
-    """A running client program. It has at most one request that it has not answered.
+class Conversation:
+    """Pairs the requests to a program with its answers. At most one request is unanswered at a time.
 
-    The task `life` starts it, and kills it when the task ends. So it also ends with the event loop.
+    Args:
+        write: writes to the program's stdin.
+        on_violation: called with a message and a hint if the program violates the protocol.
     """
 
-    def __init__(self, command: Command, first: bytes) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._command = command
-        self._transport: asyncio.SubprocessTransport | None = None
-        self._stdout, self._stderr = bytearray(), b""
-        self._unsent = first
-        self._over, self._exited, self._silent = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    def __init__(self, write: Callable[[bytes], None], on_violation: Callable[[str, str], None]) -> None:
+        self._write, self._on_violation = write, on_violation
         self._answer: Answer | None = None
-        self._answered = asyncio.Event()
-        self._broken: Exception | None = None
-        self.life = asyncio.create_task(self._live())
+        self._failure: Exception | None = None
+        self._idle = asyncio.Event()
+        self._idle.set()
 
-    @property
-    def is_over(self) -> bool:
-        """Whether the program has ended, or is being killed."""
-        return self._over.is_set()
+    async def wait_idle(self) -> None:
+        """Wait until the last request is answered, even if its caller was cancelled. Raise the error of `fail`."""
+        await self._idle.wait()
+        if self._failure is not None:
+            raise self._failure
+
+    def send(self, request: bytes) -> None:
+        """Send a request. The previous one must have been answered."""
+        if self._failure is None:
+            self._idle.clear()
+            self._write(request)
 
     async def answer(self) -> Answer:
-        """Wait for the answer to the last request.
-
-        Raises:
-            ContractError: the program has ended, or broke the protocol.
-            Indefinite: it was closed.
-        """
-        await self._answered.wait()
-        if self._broken is not None:
-            raise self._broken
+        """Wait for the answer to the last request."""
+        await self.wait_idle()
         assert self._answer is not None
         return self._answer
 
     async def ask(self, request: bytes) -> Answer:
-        """Send a request, and return its answer. The answer to a request that was cancelled is dropped first."""
-        await self.answer()
-        assert self._transport is not None
-        self._answered.clear()
-        cast(asyncio.WriteTransport, self._transport.get_pipe_transport(0)).write(request)
+        """Send a request, and return its answer. The answer to a cancelled request is dropped first."""
+        await self.wait_idle()
+        self.send(request)
         return await self.answer()
 
-    def end(self, why: Exception | None = None) -> None:
-        """Let `life` kill the program. From now on, each request raises the first reason that was given."""
-        self._broken = self._broken or why or Indefinite("the client was closed")
-        self._answered.set()
-        self._over.set()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.SubprocessTransport, transport)
-        cast(asyncio.WriteTransport, self._transport.get_pipe_transport(0)).write(self._unsent)
-
-    def pipe_data_received(self, fd: int, data: bytes | str) -> None:
-        assert isinstance(data, bytes)
-        if fd == 2:
-            self._stderr = (self._stderr + data)[-STDERR_BYTES:]
-            return
-        self._stdout += data
-        while b"\n" in data and (end := self._stdout.find(b"\n")) >= 0:
-            line = bytes(self._stdout[:end])
-            del self._stdout[: end + 1]
-            if line.strip():
-                self._take(line)
-        if len(self._stdout) > LINE_BYTES_MAX:
-            self._break(f"printed a line of more than {LINE_BYTES_MAX >> 20} MiB", PROTOCOL)
-
-    def pipe_connection_lost(self, fd: int, error: Exception | None) -> None:
-        if fd == 1:
-            self._over.set()
-
-    def process_exited(self) -> None:
-        self._exited.set()
-        self._over.set()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._silent.set()
-
-    def _take(self, line: bytes) -> None:
+    def receive(self, line: bytes) -> None:
+        """Handle a line that the program has printed."""
         try:
-            answer = answer_in(line)
+            self._answer = answer_in(line)
         except ValueError as error:
-            self._break(str(error), PROTOCOL)
+            self._on_violation(str(error), PROTOCOL)
             return
-        if self._answered.is_set():
-            self._break(f"printed {shown(line)!r} without a request", PROTOCOL)
-        self._answer = answer
-        self._answered.set()
+        if self._idle.is_set():
+            self._on_violation(f"printed {shown(line)!r} without a request", PROTOCOL)
+        self._idle.set()
+
+    def fail(self, error: Exception) -> None:
+        """Make the pending request and all later ones raise an error. Only the first error counts."""
+        self._failure = self._failure or error
+        self._idle.set()
+
+
+class _Process(LineProgram):
+    """A running client program. If it exits or violates the protocol, its requests raise ContractError."""
+
+    def __init__(self, command: Command, first_request: bytes) -> None:
+        super().__init__(command.argv, command.folder, command.env, exit_s=LAST_WORDS_S, line_bytes_max=LINE_BYTES_MAX)
+        self._source = command.source
+        self.conversation = Conversation(self.write, self._break)
+        self.conversation.send(first_request)
+
+    def kill(self) -> None:
+        self.conversation.fail(Indefinite("the client was closed"))
+        super().kill()
 
     def _break(self, what: str, hint: str) -> None:
-        self.end(ContractError(f"{self._command.source} {what}", hint))
+        self.conversation.fail(ContractError(f"{self._source} {what}", hint))
+        self.kill()
 
-    async def _live(self) -> None:
-        argv, env, folder, _ = self._command
-        command = Supervised(argv)
-        try:
-            await command.spawn(
-                partial(self._loop.subprocess_exec, lambda: self), cwd=folder, env={**os.environ, **env}
-            )
-            await command.started()
-            await self._over.wait()
-            if self._broken is None:
-                await self._report_end()
-        except OSError as error:
-            self._break(
-                f"cannot be started: {error.strerror}",
-                "check that the file is an executable that can run on this machine",
-            )
-        finally:
-            self.end()
-            command.end()
-            if self._transport is not None:
-                with closing(self._transport):
-                    await self._exited.wait()
+    def _on_line(self, line: bytes) -> None:
+        self.conversation.receive(line)
 
-    async def _report_end(self) -> None:
-        assert self._transport is not None
-        with suppress(TimeoutError):
-            async with asyncio.timeout(LAST_WORDS_S):
-                await self._silent.wait()
-        code = self._transport.get_returncode()
+    def _on_long_line(self) -> None:
+        self._break(f"printed a line of more than {LINE_BYTES_MAX >> 20} MiB", PROTOCOL)
+
+    def _on_exit(self, code: int | None) -> None:
         how = f"ended with exit code {code}" if code is None or code >= 0 else f"was killed by signal {-code}"
-        said = self._stderr.decode(errors="replace").strip()
+        said = self.stderr.decode(errors="replace").strip()
         hint = 'after an error, the program should answer {"type": "info"} and keep running'
         if _NO_FILE.search(said):
             hint = f"with --exact, list the files that the program reads under `files` in [server]; {hint}"
@@ -204,7 +158,7 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
 
     def leave(self, request: bytes, process: _Process) -> None:
         """Keep a program for OPEN_S."""
-        self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.end)))
+        self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.kill)))
 
     def take(self, request: bytes) -> _Process | None:
         """Return a program that has got this request, if there is one."""
@@ -237,15 +191,19 @@ class ProgramChannel:
 
     async def open(self) -> None:
         """Start the program, and let it connect."""
-        request = self._line("open", self._node)
+        request = request_line(self._facet, "open", self._node)
         taken = self._starting.take(request)
         process = taken or _Process(self._command, request)
         try:
-            answer = await process.answer()
+            await process.started()
+            answer = await process.conversation.answer()
             if taken and answer.type != "ok":
-                answer = await process.ask(request)
+                answer = await process.conversation.ask(request)
             result_of(answer)
             self._process = process
+        except OSError as error:
+            hint = "check that the file is an executable that can run on this machine"
+            raise ContractError(f"{self.source} cannot be started: {error.strerror}", hint) from None
         except Unsupported:
             what = f"{self.source} does not support the facet {self._facet}"
             raise ContractError(
@@ -259,11 +217,11 @@ class ProgramChannel:
         """Kill the program. It must not say goodbye: that could release a lock behind the history's back."""
         process, self._process = self._process, None
         if process is not None:
-            process.end()
+            process.kill()
             await asyncio.wait([process.life])
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Call a method of the facet, and return its result. An ambiguous "ok" is a ContractError."""
         value = await self.call(method.name, arguments)
         is_missing = value is msgspec.UNSET
         if (is_missing and method.may_be_none) or (value is False and method.returns is types.NoneType):
@@ -272,7 +230,7 @@ class ProgramChannel:
         return None if is_missing else value
 
     async def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
-        """See Channel. The program is asked for the items, so it needs no thread, and answers each line with one."""
+        """Yield the items of a stream. They are polled with the request `next`, so the program needs no thread."""
         await self.call(method.name, arguments)
         while True:
             items = await self.call("next", {"wait_s": NEXT_S}) or []
@@ -290,12 +248,14 @@ class ProgramChannel:
         """Send one request, and return the value of its answer, or msgspec.UNSET. It raises what `ask` does."""
         if self._process is None:
             raise Definite("the request was not sent, because the client program is not running")
-        tell("request", line := self._line(name, arguments))
-        tell("answer", answer := await self._process.ask(line))
+        tell("request", line := request_line(self._facet, name, arguments))
+        tell("answer", answer := await self._process.conversation.ask(line))
         return result_of(answer)
 
-    def _line(self, name: str, arguments: Mapping[str, Any]) -> bytes:
-        return msgspec.json.encode({"facet": self._facet, "f": name, **arguments}) + b"\n"
+
+def request_line(facet: str, method: str, arguments: Mapping[str, Any]) -> bytes:
+    """Encode a request as a line of JSON."""
+    return msgspec.json.encode({"facet": facet, "f": method, **arguments}) + b"\n"
 
 
 def answer_in(line: bytes) -> Answer:

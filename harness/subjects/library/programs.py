@@ -7,25 +7,25 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import secrets
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
-from subprocess import PIPE
 from typing import Any, Final
-
-import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, HarnessError, Indefinite, NotLeader, OpError, UsageError
 from kingslayer.checkers.words import how_ended
-from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.relay.links import RelayLink
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Unsupported
-from kingslayer.clusters.systems.described.program import PROTOCOL, Answer, answer_in, result_of
+from kingslayer.clusters.systems.described.program import (
+    Conversation,
+    request_line,
+    result_of,
+)
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.subjects.library.instance import CAMPAIGN
@@ -43,6 +43,7 @@ STOPPED: Final = b"stopped"
 NAME: Final = "{worker}"
 """A program finds its name in place of this in its command, and in the variable WORKER of its environment."""
 
+LINE_BYTES_MAX: Final = 1 << 16
 START_PATIENCES: Final = 3
 """The first programs may take this many times `patience` to get ready. All start at once, and a JVM is slow."""
 RETRY_S: Final = 0.5
@@ -85,33 +86,25 @@ class Program:
         return dict.fromkeys([CAMPAIGN] if self.elects else ["acquire", "release"], False)
 
 
-class _Running(Process):
-    """One start of the program. The task `life` reads its lines, and removes its processes when they are done."""
+class _Running(LineProgram, Process):
+    """One process of a worker program. Its stderr goes to the log of its slot."""
 
     def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:
-        super().__init__()
+        Process.__init__(self)
         self._launcher, self._slot, self._name, self._address = launcher, slot, name, address
-        self._command = Supervised(launcher.program(name, address))
         self._awake = asyncio.Event()
         self._awake.set()
-        self._started: asyncio.Task[None] | None = None
-        self.life: asyncio.Task[None] | None = None
-
-    async def start(self) -> None:
-        """Start the program, with its stderr in the log of its slot.
-
-        Raises:
-            OSError: it cannot be executed.
-        """
-        variables = {WORKER: self._name} | ({SERVER: self._address} if self._address else {})
-        options = {"cwd": self._launcher.program.folder, "env": os.environ | variables, "stdin": PIPE, "stdout": PIPE}
-        self._log = self._launcher.log(self._slot)
-        with self._log.open("ab") as log:
-            self._log_offset = log.tell()
-            self._process = await self._command.spawn(asyncio.create_subprocess_exec, stderr=log, **options)
-        self._started = asyncio.create_task(self._command.started())
-        self.life = asyncio.create_task(self._live(self._started))
-        await asyncio.shield(self._started)
+        self._log = launcher.log(slot)
+        self._log_offset = self._log.stat().st_size if self._log.exists() else 0
+        program, env = launcher.program, {WORKER: name} | ({SERVER: address} if address else {})
+        super().__init__(
+            program(name, address),
+            program.folder,
+            env,
+            exit_s=launcher.promises.patience,
+            line_bytes_max=LINE_BYTES_MAX,
+            log=self._log,
+        )
 
     @abstractmethod
     async def ready(self) -> None:
@@ -120,10 +113,6 @@ class _Running(Process):
     @abstractmethod
     def why_not_ready(self) -> ContractError:
         """Return the error for a program whose `ready` takes too long."""
-
-    @abstractmethod
-    def _take(self, line: bytes) -> None:
-        """Take a line of its stdout."""
 
     async def close(self) -> bool:
         """Do nothing. The program is killed without a goodbye, which could release a lock behind the history's back."""
@@ -134,18 +123,16 @@ class _Running(Process):
             self._end(is_killed=True)
         elif number == SIGSTOP and not self.has_ended:
             self._awake.clear()
-        self._command.signal(number)
+        self._supervised.signal(number)
         if number == SIGCONT:
             self._awake.set()
 
     def state(self) -> str:
-        return self._command.state()
+        return self._supervised.state()
 
-    def remove(self) -> None:
-        """Kill its processes."""
+    def kill(self) -> None:
         self._end(is_killed=True)
-        if self._started is None or self._started.done():  # or else `life` does it: it reads the supervisor's socket
-            self._command.end()
+        super().kill()
 
     async def _require_running(self) -> None:
         """Wait while a fault keeps the program paused, so that the history does not show it as running.
@@ -157,29 +144,13 @@ class _Running(Process):
         if self.has_ended:
             raise Indefinite("the worker's process has ended")
 
-    async def _live(self, started: asyncio.Task[None]) -> None:
-        assert self._process.stdout is not None
-        try:
-            with suppress(OSError):  # `start` tells that it cannot be executed
-                await started
-                while not self.has_ended and (line := await self._process.stdout.readline()):
-                    if line.strip() and not self.has_ended:
-                        self._take(line.strip())
-                await self._ended_by_itself()
-        except ValueError:
-            self._break("printed a line of more than 64 KiB", "print logs to stderr")
-        finally:
-            self.remove()
-            await self._process.communicate()
+    def _on_long_line(self) -> None:
+        self._break(f"printed a line of more than {LINE_BYTES_MAX >> 10} KiB", "print logs to stderr")
 
-    async def _ended_by_itself(self) -> None:
-        """Take the end of its stdout."""
-        if not self.has_ended:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._process.wait(), self._launcher.promises.patience)
+    def _on_exit(self, code: int | None) -> None:
         if self.has_ended:
             return
-        if (code := self._process.returncode) is None:
+        if code is None:
             self._break("closed its stdout", "keep stdout open, and run the program in the foreground")
         elif not self._launcher.has_begun:
             self._break(f"{how_ended(code)} at its start{self._last_words()}", f"its stderr is in {self._log}")
@@ -207,7 +178,7 @@ class _Running(Process):
         """End the run at once: what the program says from now on proves nothing."""
         if not self.has_ended:
             self._launcher.fail(self._error(what, hint))
-            self.remove()
+            self.kill()
 
 
 class _Elector(_Running):
@@ -228,11 +199,12 @@ class _Elector(_Running):
 
     async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> int:
         """Return for which time the worker leads now, from 1; 0 if it does not lead."""
-        assert self._process.stdout is not None
         await self._awake.wait()
-        return self._terms if self.leads and not (self.has_ended or self._process.stdout.at_eof()) else 0
+        return self._terms if self.leads and not (self.has_ended or self.is_over) else 0
 
-    def _take(self, line: bytes) -> None:
+    def _on_line(self, line: bytes) -> None:
+        if self.has_ended:
+            return
         if line not in (LEADING, STOPPED):
             what = f"printed {shown(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
             self._break(what, "print everything else to stderr")
@@ -248,9 +220,12 @@ class _Elector(_Running):
 
 
 class _Lock(_Running):
-    _answer: asyncio.Future[Answer | None] | None = None
     _is_open, _refusal, _acquire = False, "", "acquire"
     _grant: Any = None
+
+    def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:
+        super().__init__(launcher, slot, name, address)
+        self._conversation = Conversation(self.write, self._break)
 
     async def ready(self) -> None:
         while not (self._is_open or self.has_ended):
@@ -327,7 +302,9 @@ class _Lock(_Running):
         Raises:
             OpError: the answer is not ok, or the program has ended.
         """
-        answer = await self._ask(msgspec.json.encode({"facet": "lock", "f": method, **arguments}))
+        await self._conversation.wait_idle()
+        await self._require_running()
+        answer = await self._conversation.ask(request_line("lock", method, arguments))
         try:
             if answer.type != "unsupported":
                 self._launcher.answered.add(method.removeprefix("try_"))
@@ -343,32 +320,11 @@ class _Lock(_Running):
             self._break(f"does not support {method}", "a lock needs open, release, and acquire or try_acquire")
         raise Indefinite("the worker program violated kingslayer's stdin/stdout protocol")
 
-    async def _ask(self, request: bytes) -> Answer:
-        """Return the answer to a request. The answer to one that was cancelled is dropped first."""
-        assert self._process.stdin is not None
-        if self._answer is not None:
-            await asyncio.shield(self._answer)
-        await self._require_running()
-        self._answer = asyncio.get_running_loop().create_future()
-        self._process.stdin.write(request + b"\n")
-        if (answer := await asyncio.shield(self._answer)) is None:
-            raise Indefinite("the worker's process has ended")
-        return answer
-
-    def _take(self, line: bytes) -> None:
-        try:
-            answer = answer_in(line)
-        except ValueError as error:
-            self._break(str(error), PROTOCOL)
-            return
-        if self._answer is None or self._answer.done():
-            self._break(f"printed {shown(line)!r} without a request", PROTOCOL)
-        else:
-            self._answer.set_result(answer)
+    def _on_line(self, line: bytes) -> None:
+        self._conversation.receive(line)
 
     def _end(self, is_killed: bool) -> None:
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_result(None)
+        self._conversation.fail(Indefinite("the worker's process has ended"))
         super()._end(is_killed)
 
 
@@ -427,9 +383,9 @@ class Launcher:
             await asyncio.sleep(RETRY_S)
         name = f"{slot}-{self.key.rpartition('-')[2]}-{next(self._numbers)}"
         running = (_Elector if self.program.elects else _Lock)(self, slot, name, address)
-        self._started = [*(each for each in self._started if not (each.life and each.life.done())), running]
+        self._started = [*(each for each in self._started if not each.life.done()), running]
         try:
-            await running.start()
+            await running.started()
         except OSError as error:
             hint = "check that it is a program for this machine, or a script that begins with #!"
             self.fail(failure := UsageError(f"{self.program.source} cannot be started: {error.strerror}", hint))
@@ -439,7 +395,7 @@ class Launcher:
     def remove(self, process: Process) -> None:
         """Kill a program with its children."""
         assert isinstance(process, _Running)
-        process.remove()
+        process.kill()
 
     async def ready(self) -> None:
         """Wait until the first programs work, so that their start takes nothing from the time limit.
@@ -460,8 +416,8 @@ class Launcher:
     async def close(self) -> None:
         """Kill all programs, and wait until they are gone."""
         for each in self._started:
-            each.remove()
-        await asyncio.gather(*(each.life for each in self._started if each.life))
+            each.kill()
+        await asyncio.gather(*(each.life for each in self._started))
 
 
 @asynccontextmanager
