@@ -28,6 +28,8 @@ NEED_LINUX = (
     "harness/batch/hunt/headroom.py",  # only behind its can_look()
     "harness/exact/*",
     "harness/subjects/cluster/sandboxed/container.py",
+    "harness/subjects/cluster/sandboxed/frozen.py",
+    "harness/subjects/cluster/sandboxed/guest.py",
     "harness/subjects/jobs/*",
     "harness/subjects/library/fork_server.py",
     "harness/subjects/library/processes.py",

@@ -40,6 +40,9 @@ _NEEDLESS: Final = re.compile(
     r"tests?|idlelib|tkinter|turtledemo|ensurepip|lib2to3|pydoc_data|config-3.*|(site|dist)-packages|_tkinter.*"
     r"|.*\.(a|c|h|pyi|pxd|pyc)"
 )
+MAIN: Final = "kingslayer.harness.subjects.cluster.sandboxed.guest"
+"""The module that the guest runs after its boot."""
+
 _INIT: Final = """#!/busybox sh
 set -e
 /busybox mkdir -p /proc /sys /dev /layers/0 /layers/1 /new
@@ -57,7 +60,7 @@ for disk; do /busybox ln -s ${{disk##*/}} /dev/disk$(( ($(/busybox cat $disk/dev
 /busybox mount --move /sys /new/sys
 cd /new
 /busybox mount --move . /
-exec /busybox chroot . /usr/bin/env -i {environment} {python} -c 'from {package}.guest import main; main()'
+exec /busybox chroot . /usr/bin/env -i {environment} {python} -c 'from {main} import main; main()'
 """
 
 
@@ -70,7 +73,7 @@ def kernel() -> str:
 def initramfs() -> str:
     """Return the name of the image that loads the kernel's modules, mounts the first two layers, and starts Python."""
     files = tools.files_of(tools.KERNEL)
-    init = _INIT.format(environment=ENVIRONMENT, python=PYTHON, package=__package__).encode()
+    init = _INIT.format(environment=ENVIRONMENT, python=PYTHON, main=MAIN).encode()
     busybox = find(files, "usr/bin/busybox")
 
     def build(partial: Path) -> Path:

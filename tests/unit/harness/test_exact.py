@@ -7,6 +7,7 @@ import gzip
 import io
 import os
 import tarfile
+from importlib import import_module
 from pathlib import Path
 
 import msgspec
@@ -347,3 +348,9 @@ def test_an_export_writes_through_no_link(tmp_path):
     ((run := stored_run(tmp_path)) / ".etcd.exact.tar.gz.partial").symlink_to(notes)
     assert export.export(run, None).name == "etcd.exact.tar.gz"
     assert notes.read_bytes() == b"mine"
+
+
+def test_the_guest_starts_a_module_that_exists():
+    """Its init script names the module in a string, which no other check follows."""
+    module = import_module(system_files.MAIN)
+    assert (module.__name__, callable(module.main)) == (system_files.MAIN, True)
