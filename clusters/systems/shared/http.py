@@ -246,7 +246,7 @@ class _Client(asyncio.Protocol):
         """Take the chunks that are complete. Return whether the last one has come, with the trailers after it."""
         received = self._received
         while (begin := _after(received, b"\r\n")) is not None:
-            if not (size := int(received[:begin], 16)):
+            if not (size := int(received[:begin].partition(b";")[0], 16)):  # extensions follow a semicolon
                 end = _after(received, b"\r\n\r\n")
                 del received[: end or 0]
                 return end is not None

@@ -124,3 +124,8 @@ def test_a_reply_that_nobody_asked_for_ends_the_connection() -> None:
     """The next request does not take it for its own."""
     one, two, three = (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n%d" % number for number in (1, 2, 3))
     assert converse(b"|" + one + two, three) == [(b"1", 1), (b"3", 2)]
+
+
+def test_chunk_extensions_are_ignored() -> None:
+    """RFC 9112 requires that of every recipient."""
+    assert converse(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2;a=b\r\nok\r\n0;c\r\n\r\n") == [(b"ok", 1)]
