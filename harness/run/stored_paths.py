@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import posixpath
+import tomllib
 from pathlib import Path, PurePath
 
 
@@ -69,12 +70,21 @@ def known_file(night: Path, name: str) -> Path:
     """Return the file of known findings that the results of a night name, to which `triage` adds.
 
     Raises:
-        UnsafePath: the file could be anything else, such as a shell's profile.
+        UnsafePath: the file is outside the current folder, or is neither a known.toml nor a file that already has
+            findings. It could belong to another project or another tool.
     """
     if "\0" in name:
         raise UnsafePath(name, "is not a file name")
     path = Path(os.path.realpath(night / name))
-    is_in_project = path.suffix == ".toml" and path.is_relative_to(Path.cwd())
-    if not (path.name == "known.toml" or is_in_project or (path.is_file() and b"[[finding]]" in path.read_bytes())):
+    if not path.is_relative_to(Path.cwd()):
+        raise UnsafePath(path, "is outside the current folder")
+    if not (_has_only_findings(path) or (path.name == "known.toml" and (path.is_file() or not path.exists()))):
         raise UnsafePath(path, "does not look like a file of known findings")
     return path
+
+
+def _has_only_findings(path: Path) -> bool:
+    try:
+        return path.is_file() and tomllib.loads(path.read_text("utf-8-sig")).keys() - {"format"} == {"finding"}
+    except (ValueError, RecursionError):
+        return False

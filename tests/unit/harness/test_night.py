@@ -218,3 +218,27 @@ def test_triage_writes_only_into_a_file_of_known_findings(monkeypatch):
     assert not Path(".profile").exists()
     assert CliRunner().invoke(cli, ["triage", "--yes", "--known", "mine.txt"]).exit_code == 0
     assert len(read_known(Path("mine.txt"))) == 1
+
+
+@pytest.mark.parametrize("name", ["../known.toml", "../other.toml", "ruff.toml", "commented.sh"])
+def test_results_cannot_steer_triage_to_another_file(name, monkeypatch):
+    """It changes no findings of another project, and creates no settings of another tool."""
+    Path("other.toml").write_text('[[finding]]\nsystem = "a"\nversion = "1"\nkind = "b"')
+    Path("project").mkdir()
+    monkeypatch.chdir("project")
+    Path("commented.sh").write_text("# [[finding]]")
+    answer(monkeypatch, "stale read")
+    night(RUNS)
+    results = json.loads((LATEST / "results.json").read_text())
+    (LATEST / "results.json").write_text(json.dumps(results | {"known_file": f"../../{name}"}))
+    assert isinstance(CliRunner().invoke(cli, ["triage", "--yes"]).exception, UsageError)
+    assert not Path(name).exists() or "stale read" not in Path(name).read_text()
+
+
+def test_triage_adds_to_the_findings_that_a_night_names(monkeypatch):
+    """A file with findings may have any name."""
+    Path("mine.toml").write_text('[[finding]]\nsystem = "a"\nversion = "1"\nkind = "b"')
+    answer(monkeypatch, "stale read")
+    night(f'known = "mine.toml"\n{RUNS}')
+    assert CliRunner().invoke(cli, ["triage", "--yes"]).exit_code == 0
+    assert len(read_known(Path("mine.toml"))) == 2
