@@ -15,6 +15,7 @@ from typing import IO, Final
 import msgspec
 
 from kingslayer.api.errors import ClusterError, HistoryError
+from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.packages.fetch import progress
 from kingslayer.harness.exact import images
 from kingslayer.harness.exact.place import EXACT
@@ -35,7 +36,8 @@ def export(path: Path, output: Path | None) -> Path:
     """
     stored = replay.read(path)
     replay.require_images(stored)
-    of_nodes = (name for name in stored.job.server_files if not Path(name).is_relative_to(stored.job.cache))
+    cache = cache_folder().resolve()  # not the stored one, which could be "/"
+    of_nodes = (name for name in stored.job.server_files if not Path(name).resolve().is_relative_to(cache))
     if own := ", ".join(sorted({*stored.job.user_files, *of_nodes})):
         _log.warning("besides the servers, the export has these files and folders; check them for secrets: %s", own)
     output = output or path / f"{stored.folder.path.parent.name}.exact.tar.gz"

@@ -292,7 +292,7 @@ def test_a_damaged_or_foreign_export_is_refused(damage, tmp_path):
     }
 
 
-def with_job(run: Path, **fields: tuple[str, ...]) -> None:
+def with_job(run: Path, **fields: str | tuple[str, ...]) -> None:
     """Change the job of a stored run."""
     stored = replay.read(run)
     job = msgspec.json.encode(msgspec.structs.replace(stored.job, **fields)).decode()
@@ -301,10 +301,11 @@ def with_job(run: Path, **fields: tuple[str, ...]) -> None:
 
 def test_an_export_names_the_files_of_the_user(tmp_path, caplog):
     """They may have secrets, also if only the nodes read them. A run without any gets no warning."""
-    with_job(run := stored_run(tmp_path), server_files=("/cache/etcd",))
+    cached = str(tmp_path / "cache/kingslayer/etcd")
+    with_job(run := stored_run(tmp_path), server_files=(cached,))
     export.export(run, None)
     assert "secrets" not in caplog.text
-    with_job(run, user_files=("/project/private",), server_files=("/cache/etcd", "/keys"))
+    with_job(run, user_files=("/project/private",), server_files=(cached, "/keys"), cache="/")
     export.export(run, None)
     (warning,) = (record.message for record in caplog.records if record.levelname == "WARNING")
     assert warning.endswith("secrets: /keys, /project/private")
