@@ -35,6 +35,10 @@ class Odd:
     async def answer(self, value: Any) -> Any:
         return [self._name, value]
 
+    async def chatter(self) -> int:
+        print("debugging", flush=True)
+        return 7
+
     async def refuse(self) -> None:
         raise Refused("refused", observed=7)
 

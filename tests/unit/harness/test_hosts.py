@@ -204,3 +204,12 @@ def _there(pid: int) -> bool:
         return b") Z " not in Path(f"/proc/{pid}/stat").read_bytes()
     except (ProcessLookupError, FileNotFoundError):
         return False
+
+
+def test_a_facet_may_print(notes: Path) -> None:
+    """Its output does not get between the answers."""
+
+    async def story(hosts: Hosts, facet: Any) -> None:
+        assert await facet.chatter() == 7
+
+    hosted(notes, story)

@@ -100,7 +100,9 @@ async def _serve() -> None:
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
-    transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, os.fdopen(1, "wb"))
+    answers = os.fdopen(os.dup(1), "wb")
+    os.dup2(2, 1)  # whatever a facet prints would corrupt the answers
+    transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, answers)
     writer = asyncio.StreamWriter(transport, protocol, None, loop)
     setting: Setting = await decode(reader)
     channel = Callee(reader, writer)
