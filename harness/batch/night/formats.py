@@ -73,7 +73,8 @@ def _state(results: Results, outcome: Outcome) -> str:
     """Return the verdict of a run, with "new" or "known" in place of "invalid"."""
     if not outcome.summary.anomalies:
         return outcome.summary.verdict
-    return "new" if any((outcome.summary.store or "") in each.stores for each in results.new) else "known"
+    stores = {summary.store or "" for summary in (outcome.summary, *outcome.others)}
+    return "new" if any(stores.intersection(finding.stores) for finding in results.new) else "known"
 
 
 def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:

@@ -242,3 +242,14 @@ def test_triage_adds_to_the_findings_that_a_night_names(monkeypatch):
     night(f'known = "mine.toml"\n{RUNS}')
     assert CliRunner().invoke(cli, ["triage", "--yes"]).exit_code == 0
     assert len(read_known(Path("mine.toml"))) == 2
+
+
+def test_a_new_finding_beside_a_known_one_fails_in_junit(monkeypatch):
+    """One test may do several runs, and any of them may have the new finding."""
+    old, new = (
+        Summary(verdict="invalid", anomalies=(Anomaly(checker="", kind=kind, summary=""),), store=f"store/a/{kind}")
+        for kind in ("old", "new")
+    )
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "old"')
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, old, others=(new,)))
+    assert (night(RUNS).exit_code, junit()) == (1, ["failure"])
