@@ -70,6 +70,10 @@ def moment(params: Mapping[str, Any]) -> str:
     node = plain(seen.get("node"))
     if "line" in seen:
         return f"when {node} logged {cut(plain(seen['line']), 80)}"
+    if "unseen" in seen:
+        return f'although the event "{plain(seen["unseen"])}" was not seen'
+    if seen.get("guessed"):
+        return f"when {node} seemed to have become the leader"
     term = f" of term {plain(seen['term'])}" if seen.get("term") is not None else ""
     return f"when {node} was seen as {plain(seen.get('role'))}{term}"
 

@@ -14,8 +14,8 @@ from kingslayer.api.errors import Definite
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.history.op import Call
-from kingslayer.nemesis import MomentWatcher, Nemesis
-from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MOMENTS, has_come
+from kingslayer.nemesis import MomentWatcher, Nemesis, sentences
+from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MOMENTS, UNSEEN, has_come
 from kingslayer.options.config import When
 from tests.virtual_time import run
 
@@ -209,3 +209,9 @@ def test_two_faults_of_one_kind_meet_on_one_node_alone(wording) -> None:
         assert await cluster.nodes["n2"].state() == "dead"
 
     on_cluster(story)
+
+
+def test_a_report_claims_no_status_that_was_not_seen() -> None:
+    """A guessed leader and a missed event are named as such."""
+    assert "seemed" in sentences.moment({"moment": {"node": "n2", "guessed": True}})
+    assert "not seen" in sentences.moment({"moment": {"node": "n2", UNSEEN: "log line"}})
