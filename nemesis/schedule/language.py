@@ -254,7 +254,8 @@ def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Rand
     params = dict(given)
     if "order" in fields and "order" not in params:
         params["order"] = chosen.get("order", list(nodes))
-    if issubclass(each.params, TargetParams) and "target" in params and "nodes" not in params:
+    has_target = each.role is None and {*TargetParams.__struct_fields__} <= {*fields}
+    if has_target and "target" in params and "nodes" not in params:
         target = params["target"]
         if target == MOMENT:
             return params | {"target": "one", "nodes": [MOMENT]}

@@ -13,6 +13,7 @@ from kingslayer.nemesis import family
 from kingslayer.nemesis.families.access import AccessParams
 from kingslayer.nemesis.link_tests import Tally
 from kingslayer.nemesis.packet_effects import EFFECT_FIELDS
+from kingslayer.nemesis.schedule.language import FaultTable, fixed_steps
 from kingslayer.nemesis.targets import sizes
 
 NODES = ["n1", "n2", "n3", "n4", "n5"]
@@ -64,3 +65,10 @@ def test_a_cut_is_counted_and_not_just_silent(wording) -> None:
     wording(tally.cut(39), 39, 40)
     tally.add(40, Arrivals(1, 0, 0, 0.1, 0.1, 0.1))
     wording(tally.cut(79), 1, 80, 79)
+
+
+def test_a_schedule_file_may_give_only_the_target() -> None:
+    """The nodes are then chosen, as for every other family with a target."""
+    table = FaultTable(kind="access", at=1, lasts=1, params={"target": "leader", "cut": True})
+    (step,) = fixed_steps("faults.toml", [table], ["n1", "n2", "n3"], 10, Random(1))
+    assert step.params["nodes"] == ["leader"]
