@@ -174,9 +174,9 @@ class _OnWorker:
         """
         workers, point = self._workers, self._point
         if point.request and workers.reach_s:
-            place = await workers.catch_at_site(point, self._family.name, self._strike)
-            if place := place or await workers.catch(Breakpoint(point), self._strike):
-                return self._found | _no_site(point) | place
+            caught = await workers.catch_at_site(point, self._family.name, self._strike)
+            if caught := caught or await workers.catch(Breakpoint(point), self._strike):
+                return self._found | _no_site(point) | caught
         names = (*filter(None, [workers.holder()]), *workers.nodes)
         for name in sorted(names, key=lambda name: name == workers.spared()):
             if await self._strike(name):
@@ -247,7 +247,7 @@ class _Cancel:
 
     def __init__(self, workers: WorkerGroup[Worker], point: Point) -> None:
         self._workers, self._point = workers, point
-        self._place: dict[str, Any] = {}
+        self._caught: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
         """Cancel a call at the point. If none gets there, cancel one when it waits for the first time, even a loser.
@@ -260,18 +260,18 @@ class _Cancel:
             return True
 
         workers, point = self._workers, self._point
-        self._place = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
+        self._caught = await workers.catch_at_site(point, CANCEL, strike, cancels=True)
         points = dict.fromkeys(((point.call, max(point.request, 2)), *_FIRST_WAITS))
         stops = [Breakpoint(Point(*each), cancels=True) for each in points]
         for stop in (*stops, Breakpoint(Point("take", 2), cancels=True, needs_winner=False)):
-            self._place = self._place or await workers.catch(stop, strike)
-        if not self._place:
+            self._caught = self._caught or await workers.catch(stop, strike)
+        if not self._caught:
             raise Definite("found no async call to cancel: no worker's call was suspended at an await in time")
-        return _no_site(point) | self._place
+        return _no_site(point) | self._caught
 
     async def verify(self) -> dict[str, Any]:
         """Return the evidence: the call has reported that it waits, and it cannot go on before it is cancelled."""
-        return {"waited_at": self._place["at"]}
+        return {"waited_at": self._caught["at"]}
 
     async def heal(self) -> dict[str, Any]:
         return {}

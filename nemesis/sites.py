@@ -32,37 +32,37 @@ class Aim(NamedTuple):
 
     Attributes:
         request: before its request of this number. In an async call, each wait ends a request.
-        place: at this place.
+        location: at this place.
         but: at any place but these, and not at its end.
         waits: whether `but` is about the places at which it waits, and not about those before its requests.
     """
 
     request: int = 0
-    place: str = ""
+    location: str = ""
     but: tuple[str, ...] | None = None
     waits: bool = False
 
-    def includes(self, place: str) -> bool:
+    def includes(self, location: str) -> bool:
         """Return whether the call stops at a place."""
-        if place == END or self.but is None:
-            return place == self.place or (place == END and self.request > 0)
-        return place not in self.but and place.startswith(AWAIT) == self.waits
+        if location == END or self.but is None:
+            return location == self.location or (location == END and self.request > 0)
+        return location not in self.but and location.startswith(AWAIT) == self.waits
 
 
-def is_handover(place: str) -> bool:
+def is_handover(location: str) -> bool:
     """Return whether a call gets to a place only if it has to wait for another worker."""
-    return place.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
+    return location.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
 
 
-def site_of(method: str, place: str) -> str:
+def site_of(method: str, location: str) -> str:
     """Return the name of a site."""
-    return f"{method} at {place}"
+    return f"{method} at {location}"
 
 
 def parts_of(site: str) -> tuple[str, str]:
     """Return the method and the place of a site."""
-    method, _, place = site.partition(" at ")
-    return method, place
+    method, _, location = site.partition(" at ")
+    return method, location
 
 
 class Choice(NamedTuple):
@@ -88,9 +88,9 @@ class Sites:
         self._hit: set[str] = set()
         self._misses = Counter[str]()
 
-    def passed(self, method: str, places: Iterable[str], has_succeeded: bool) -> None:
+    def passed(self, method: str, locations: Iterable[str], has_succeeded: bool) -> None:
         """Note the places of one call."""
-        self._visits.update({site_of(method, place) for place in places})
+        self._visits.update({site_of(method, location) for location in locations})
         self._successes[method] += has_succeeded
 
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
@@ -123,9 +123,15 @@ class Sites:
 
     def _usable(self, cancels: bool) -> list[str]:
         """A call is cancelled where it waits. Other faults come there only if its method shows no two requests."""
-        places = {name: parts_of(name) for name in self._visits}
+        locations = {name: parts_of(name) for name in self._visits}
         if cancels:
-            return [name for name, (_, place) in places.items() if place.startswith(AWAIT)]
-        places = {name: parts for name, parts in places.items() if not is_handover(name)}
-        shown = {method for method, place in places.values() if place != END and not place.startswith(AWAIT)}
-        return [name for name, (method, place) in places.items() if not (place.startswith(AWAIT) and method in shown)]
+            return [name for name, (_, location) in locations.items() if location.startswith(AWAIT)]
+        locations = {name: parts for name, parts in locations.items() if not is_handover(name)}
+        shown = {
+            method for method, location in locations.values() if location != END and not location.startswith(AWAIT)
+        }
+        return [
+            name
+            for name, (method, location) in locations.items()
+            if not (location.startswith(AWAIT) and method in shown)
+        ]

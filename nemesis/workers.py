@@ -64,7 +64,7 @@ class Worker(BasicNode, Protocol):
 class _Arrival(NamedTuple):
     worker: str
     method: str
-    place: str
+    location: str
     was_hit: asyncio.Future[bool]
 
 
@@ -93,17 +93,19 @@ class Breakpoint:
     def aim(self, method: str, side: Side) -> Aim:
         """Return where a call of a method stops."""
         if self.but is not None:
-            return Aim(but=tuple(place for own, place in map(parts_of, self.but) if own == method), waits=self.cancels)
+            return Aim(
+                but=tuple(location for own, location in map(parts_of, self.but) if own == method), waits=self.cancels
+            )
         if self.site:
-            own, place = parts_of(self.site)
-            return Aim(place=place if own == method else "")
+            own, location = parts_of(self.site)
+            return Aim(location=location if own == method else "")
         return Aim(self.point.request if side == self.point.call else 0)
 
-    async def reached(self, worker: str, method: str, place: str) -> bool:
+    async def reached(self, worker: str, method: str, location: str) -> bool:
         """Report that a worker waits here, and return whether the fault has hit it."""
         if not self.is_set:
             return False
-        self.arrivals.put_nowait(arrival := _Arrival(worker, method, place, asyncio.Future()))
+        self.arrivals.put_nowait(arrival := _Arrival(worker, method, location, asyncio.Future()))
         return await asyncio.shield(arrival.was_hit)
 
 
@@ -195,12 +197,12 @@ class WorkerGroup(Generic[W]):
         try:
             while arrival := await _next(stop.arrivals, end_s):
                 waiting.append(arrival)
-                if stop.cancels and arrival.place == END:
+                if stop.cancels and arrival.location == END:
                     break
                 arrival.was_hit.set_result(await strike(arrival.worker))
                 if arrival.was_hit.result():
                     self._misses = 0
-                    return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.place}
+                    return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.location}
             self._misses = 0 if arrival else self._misses + (not stop.is_rare)
             return {}
         finally:

@@ -62,11 +62,11 @@ class Child:
 
     def __init__(self, config: RunConfig, store: Path | None, *, shows_progress: bool = False) -> None:
         self._config, self._files = config, ExitStack()
-        place, holds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
+        folder, holds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]
         at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
         adapt = ["--adapt", ",".join(config.adapts)] if config.adapts else []
-        argv = [*COMMAND, *words[:at], *adapt, "--store", place, "--json", *words[at:]]
+        argv = [*COMMAND, *words[:at], *adapt, "--store", folder, "--json", *words[at:]]
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(
             argv,

@@ -41,7 +41,7 @@ class DaskExecutor:
         ClusterError: the scheduler does not answer.
     """
 
-    def __init__(self, store: Path | None, address: str, tell: Callable[[str], None]) -> None:
+    def __init__(self, store: Path | None, address: str, log: Callable[[str], None]) -> None:
         try:
             from distributed import Client
             from distributed.comm import get_address_host_port
@@ -51,7 +51,7 @@ class DaskExecutor:
             ) from None
         for name in ("distributed", "distributed.client"):
             logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
-        self._store, self._address, self._tell = store, address, tell
+        self._store, self._address, self._log = store, address, log
         self.is_stopped = False
         self._slots, self._worked_s = -1, time.monotonic()
         try:
@@ -76,7 +76,7 @@ class DaskExecutor:
             slots = sum(self._client.sync(self._client.scheduler.ncores, callback_timeout=3 * CONNECT_S).values())
         if slots != self._slots:
             self._slots = slots
-            self._tell(f"runs at a time on the workers: {slots}" if slots else "waiting for a worker")
+            self._log(f"runs at a time on the workers: {slots}" if slots else "waiting for a worker")
         if slots:
             self._worked_s = time.monotonic()
         elif time.monotonic() - self._worked_s > NO_WORKER_S:
@@ -117,17 +117,17 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
         faults: the content of the file that describes its faults, if there is one.
     """
     given = config = msgspec.json.decode(encoded, type=RunConfig)
-    with tempfile.TemporaryDirectory(prefix="kingslayer-") as place:
+    with tempfile.TemporaryDirectory(prefix="kingslayer-") as folder:
         if config.schedule:
             name = f"faults{Path(config.schedule).suffix}"
-            config = replace(config, schedule=str(RunFolder(Path(place)).write(name, faults)))
+            config = replace(config, schedule=str(RunFolder(Path(folder)).write(name, faults)))
         elif faults:
-            config = replace(config, nemesis=(str(RunFolder(Path(place)).write(f"faults{SUFFIX}", faults)),))
-        with closing(LocalExecutor(Path(place), 1)) as executor:
+            config = replace(config, nemesis=(str(RunFolder(Path(folder)).write(f"faults{SUFFIX}", faults)),))
+        with closing(LocalExecutor(Path(folder), 1)) as executor:
             outcome = executor.run(kind_of(config).respelled(config))
         if faults and outcome and outcome.summary.store:
             _restore_names(RunFolder(Path(outcome.summary.store)), given)
-        packed = {name: zlib.compress(data, 1) for name, data in latest_files(Path(place)).items()}
+        packed = {name: zlib.compress(data, 1) for name, data in latest_files(Path(folder)).items()}
     return msgspec.json.encode(outcome), packed
 
 

@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kingslayer.api.errors import ClusterError
+from kingslayer.compat import forwarding
 from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.pool import MANY_RUNS, Pool
 from kingslayer.platforms.needs import require_posix
 
 
-class Place(NamedTuple):
+class ExecutorConfig(NamedTuple):
     """This machine with this many `jobs` at a time; or, with the address of a `scheduler`, its workers."""
 
     jobs: int
@@ -23,7 +24,7 @@ class Place(NamedTuple):
     def pool(
         self,
         store: Path | None,
-        tell: Callable[[str], None],
+        log: Callable[[str], None],
         slots: Callable[[], int] | None = None,
         *,
         reuses: bool = False,
@@ -36,7 +37,7 @@ class Place(NamedTuple):
             HarnessError: the scheduler cannot be used.
         """
         if self.scheduler:
-            return Pool(DaskExecutor(store, self.scheduler, tell))
+            return Pool(DaskExecutor(store, self.scheduler, log))
         return Pool(LocalExecutor(store, slots or self.jobs, reuses=reuses))
 
     @contextmanager
@@ -52,3 +53,6 @@ class Place(NamedTuple):
         except ClusterError:
             if not self.scheduler:
                 raise
+
+
+forwarding.restore(__name__)

@@ -88,7 +88,7 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
 
 
 def _worst(
-    first: RunConfig, seeds: int, until_s: float, found: Counter[str], tell: Callable[[str], None]
+    first: RunConfig, seeds: int, until_s: float, found: Counter[str], log: Callable[[str], None]
 ) -> tuple[RunConfig, Summary] | None:
     """Return the first invalid run, or else the first one that is not valid. `found` counts the verdicts.
 
@@ -96,7 +96,7 @@ def _worst(
         KeyboardInterrupt: a signal came.
     """
     configs = (replace(first, seed=first.seed + number) for number in range(seeds))
-    undecided, tell_every = None, 1 if first.exact else TELL_EVERY
+    undecided, log_every = None, 1 if first.exact else TELL_EVERY
 
     def progress() -> str:
         return f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}"
@@ -111,15 +111,15 @@ def _worst(
                     return outcome.config, outcome.summary
                 if outcome.summary.verdict != "valid" and undecided is None:
                     undecided = outcome.config, outcome.summary
-                if found.total() % tell_every == 0:
-                    tell(progress())
+                if found.total() % log_every == 0:
+                    log(progress())
         except GaveUp:
-            tell(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
+            log(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
             return undecided
         if pool.is_stopped:
             raise KeyboardInterrupt
     if not found:
         raise UsageError("the time budget ran out before the first run", "give more time with --for")
-    if found.total() % tell_every:
-        tell(progress())
+    if found.total() % log_every:
+        log(progress())
     return undecided

@@ -82,13 +82,13 @@ def shrink(
 
 
 def _shrink_exact(folder: Path, store: Path, kind: str, seconds: float, jobs: int, scheduler: str) -> int:
-    from kingslayer.harness.batch.place import Place
+    from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.batch.shrink import exact_search as search
     from kingslayer.harness.exact.choice import replay_command
 
-    place = Place(jobs if options.is_typed("jobs") else 0, scheduler)
+    executor = ExecutorConfig(jobs if options.is_typed("jobs") else 0, scheduler)
     output.Console()  # shows what it waits for
-    found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, place=place)
+    found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, executor=executor)
     if found is None:
         say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")
         return 3

@@ -80,7 +80,7 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     from kingslayer.harness.batch.hunt import run
     from kingslayer.harness.batch.hunt.chooser import NONE, Hunt
     from kingslayer.harness.batch.night import formats, journal
-    from kingslayer.harness.batch.place import Place
+    from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.subjects.cluster.configure import read_options
     from kingslayer.harness.subjects.cluster.registry import default_system
 
@@ -89,9 +89,11 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     chosen = Hunt(
         system or default_system(), split_names(workloads), split_names(faults) or (NONE,) * bool(faults), values
     )
-    place, tell = Place(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
+    executor, tell = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"]), lambda line: say(line, err=True)
     with progress.shown(seconds):
-        results = run.run_hunt(chosen, seconds, store, tell, place=place, to=flags["to"], known_file=flags["known"])
+        results = run.run_hunt(
+            chosen, seconds, store, tell, executor=executor, to=flags["to"], known_file=flags["known"]
+        )
     if as_json:
         say(msgspec.json.encode(results).decode())
         return results.exit_code

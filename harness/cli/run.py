@@ -183,7 +183,7 @@ def campaign(
     from kingslayer.harness.batch.night.from_flags import batch_of
     from kingslayer.harness.batch.night.run import run_batch
     from kingslayer.harness.batch.outcome import Outcome, combination
-    from kingslayer.harness.batch.place import Place
+    from kingslayer.harness.batch.place import ExecutorConfig
 
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
@@ -200,8 +200,8 @@ def campaign(
     batch, order = batch_of(rows, flags["seeds"], flags["seconds"]), [*map(combination, rows)]
     outcomes: list[Outcome] = []
     try:
-        place = Place(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
-        results = run_batch(batch, store, place, lambda line: say(line, err=True), outcomes)
+        executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
+        results = run_batch(batch, store, executor, lambda line: say(line, err=True), outcomes)
     finally:  # no error hides the runs that are done
         outcomes.sort(key=lambda each: (order.index(each.combination), each.config.seed))
         if outcomes and not as_json:

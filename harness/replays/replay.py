@@ -191,7 +191,7 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
         again = again[: len(original)]
     for index, (was, now) in enumerate(zip_longest(original, again)):
         if was != now:
-            raise _parted(index, was, now, is_same_qemu=is_same_qemu)
+            raise _divergence_error(index, was, now, is_same_qemu=is_same_qemu)
     if until_s is not None:
         return f"identical in the {len(again):,} events that were on disk at {until_s:g} s"
     if not is_whole:
@@ -200,7 +200,7 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
     return f"identical: all {len(again):,} events, SHA-256 {digest[:16]}"
 
 
-def _parted(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
+def _divergence_error(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
     texts = ["the end" if line is None else cut(line.decode(errors="replace"), 200) for line in (was, now)]
     what = (
         f"the replay diverges from the run at event {index}: the replay has {texts[1]}, but the "

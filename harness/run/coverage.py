@@ -30,26 +30,26 @@ View = dict[str, Status]
 def coverage(history: History) -> tuple[Coverage, ...]:
     """Return a row for each kind of fault, in the order of their first injection. Empty if nodes report no status."""
     try:
-        told = statuses(history)
+        reported = statuses(history)
     except HistoryError:  # checkers report the error
         return ()
-    if not told:
+    if not reported:
         return ()
     faults = history.faults
-    nodes = dict.fromkeys(status.node for status in told)
-    healing = [(fault.heal_ns, _recovered_ns(fault, told, len(nodes))) for fault in faults if fault.heal_ns]
-    leaderless = _leaderless(told)
+    nodes = dict.fromkeys(status.node for status in reported)
+    healing = [(fault.heal_ns, _recovered_ns(fault, reported, len(nodes))) for fault in faults if fault.heal_ns]
+    leaderless = _leaderless(reported)
     rows: dict[str, Coverage] = {}
     for fault in faults:
         row = rows.setdefault(fault.kind, Coverage(kind=fault.kind))
         if fault.verified:
-            rows[fault.kind] = _plus(row, _met(fault, told, nodes, faults, healing, leaderless))
+            rows[fault.kind] = _plus(row, _met(fault, reported, nodes, faults, healing, leaderless))
     return tuple(rows.values())
 
 
 def _met(
     fault: FaultWindow,
-    told: Sequence[Status],
+    reported: Sequence[Status],
     nodes: Iterable[str],
     faults: Iterable[FaultWindow],
     healing: Iterable[tuple[int, int]],
@@ -57,7 +57,7 @@ def _met(
 ) -> Coverage:
     """Return what one fault met, each count being 0 or 1."""
     at_ns = fault.inject_ns
-    view = _fresh({status.node: status for status in told if status.end_ns <= at_ns}, at_ns)
+    view = _fresh({status.node: status for status in reported if status.end_ns <= at_ns}, at_ns)
     leads = _leaders(view)
     hit = [node for node in fault.nodes_hit(nodes) if node in view]
     on_ns, off_ns = fault.active_ns or at_ns, fault.heal_ns or at_ns
@@ -96,23 +96,23 @@ def _leaders(view: View) -> set[str]:
     return {node for node, status in view.items() if status.role == "leader" and (status.term or 0) == newest}
 
 
-def _leaderless(told: Iterable[Status]) -> list[int]:
+def _leaderless(reported: Iterable[Status]) -> list[int]:
     """Return the times at which no node led."""
     view: View = {}
     times = []
-    for status in told:
+    for status in reported:
         view[status.node] = status
         if not _leaders(_fresh(view, status.end_ns)):
             times.append(status.end_ns)
     return times
 
 
-def _recovered_ns(fault: FaultWindow, told: Iterable[Status], count: int) -> int:
+def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], count: int) -> int:
     """Return when all nodes agreed on a leader after the end of a fault; NEVER_NS if they never did."""
     if fault.end_ns is None:
         return NEVER_NS
     view: View = {}
-    for status in told:
+    for status in reported:
         if status.begin_ns < fault.end_ns:
             continue
         view[status.node] = status

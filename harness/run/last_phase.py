@@ -73,12 +73,12 @@ class _Source(Source):
         return found
 
     def _watch_progress(self, call: Call, context: Context) -> None:
-        if (place := (call.f, freeze(call.key))) not in self._served:
-            context.on_end.append(partial(self._ended, place))
+        if (f_and_key := (call.f, freeze(call.key))) not in self._served:
+            context.on_end.append(partial(self._ended, f_and_key))
 
-    def _ended(self, place: Any, outcome: EventType) -> None:
+    def _ended(self, f_and_key: Any, outcome: EventType) -> None:
         if outcome == "ok":
-            self._served.add(place)
+            self._served.add(f_and_key)
             self._has_progressed = True
 
     def _must_wait(self, context: Context) -> bool:

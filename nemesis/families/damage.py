@@ -65,10 +65,10 @@ def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
     """Choose the node, the files and the kind of damage."""
     member = choose_member(random, nodes)
     how, files = random.choice(HOWS), random.choice(FILES)
-    place: dict[str, Any] = (
+    position: dict[str, Any] = (
         {"age_s": round(random.uniform(0.5, 2), 2)} if how == "old" else {"share": round(random.random(), 3)}
     )
-    return DamageParams(member.target, member.nodes, member.otherwise, how=how, files=files, **place)
+    return DamageParams(member.target, member.nodes, member.otherwise, how=how, files=files, **position)
 
 
 class Damage:

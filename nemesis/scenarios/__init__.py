@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from kingslayer.api.errors import UsageError
+from kingslayer.compat import forwarding
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
 from kingslayer.options.settings_files import read_toml
 
@@ -25,7 +26,7 @@ NODES_FOR_FAILOVER: Final = 3
 Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
 
-class Facts(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The table [scenario]. docs/scenarios.md explains the keys."""
 
     mistake: str
@@ -58,7 +59,7 @@ class Scenario(
 ):
     """The whole file. Its faults are one episode, which a run repeats."""
 
-    facts: Facts
+    facts: ScenarioSpec
     faults: Annotated[list[ScenarioFault], msgspec.Meta(min_length=1)]
 
     def aims_at_leader(self) -> bool:
@@ -97,3 +98,6 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
 
 def _is_file_of_one(name: str) -> bool:
     return name.endswith(SUFFIX) and Path(name).is_file() and "scenario" in read_toml(Path(name), dict[str, Any])
+
+
+forwarding.restore(__name__)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.config import RunConfig
 from tests.real.judged import COMMAND, scheduled
@@ -30,7 +30,7 @@ def test_runs_share_machines_but_no_data(tmp_path, monkeypatch):
     kill = {"kind": "kill", "start_s": 0.5, "stop_s": 0.8, "params": {"target": "one", "nodes": ["n1"]}}
     config = RunConfig(system="coordinator", nodes=1, workload="set", backend="netns", rate=200, time_limit_s=3)
     config, seen = replace(config, nemesis=(), schedule=scheduled(tmp_path, kill)[1]), []
-    with Place(1).pool(tmp_path / "store", print, reuses=True) as pool:
+    with ExecutorConfig(1).pool(tmp_path / "store", print, reuses=True) as pool:
         for outcome in pool.in_order([replace(config, seed=1), replace(config, seed=2)]):
             assert (outcome.summary.verdict, outcome.summary.faults[0].verified) == ("valid", True), outcome.why()
             assert RunFolder(Path(outcome.summary.store)).record().config.seed == outcome.config.seed

@@ -21,7 +21,7 @@ from kingslayer.compat.format_version import stamped
 from kingslayer.harness.batch.hunt.swarm import SETTINGS, Recipe, draw_faults, in_rounds, swarm
 from kingslayer.harness.batch.night.published import why_unpromised
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
@@ -86,7 +86,7 @@ class Chooser:
         ClusterError: no backend works.
     """
 
-    def __init__(self, hunt: Hunt, place: Place) -> None:
+    def __init__(self, hunt: Hunt, executor: ExecutorConfig) -> None:
         self._hunt = hunt
         self._given = dict(hunt.values)
         first = configure(hunt.system, self._given)
@@ -94,7 +94,7 @@ class Chooser:
         self._system = system = system_of(first)
         self._info = _checked(info_of(system), system.name)
         self._session = None
-        with place.checking():
+        with executor.checking():
             self._session = session.Session.find(first)
         self._varied = [key for key in SETTINGS if key not in self._given]
         if first.hosts or node_count(first.system):

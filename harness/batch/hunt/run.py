@@ -25,7 +25,7 @@ from kingslayer.harness.batch.night.results import Results, is_judged
 from kingslayer.harness.batch.night.run import results_of
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated
@@ -57,7 +57,14 @@ class _File(msgspec.Struct):
 
 
 def run_hunt(
-    hunt: Hunt, seconds: float, store: Path, tell: Callable[[str], None], *, place: Place, to: Path, known_file: Path
+    hunt: Hunt,
+    seconds: float,
+    store: Path,
+    log: Callable[[str], None],
+    *,
+    executor: ExecutorConfig,
+    to: Path,
+    known_file: Path,
 ) -> HuntResults:
     """Do a hunt, or resume it. Its results are written into the store, whatever ends it.
 
@@ -65,8 +72,8 @@ def run_hunt(
         hunt: what it tests.
         seconds: how long it should take, with the time before an interruption.
         store: the folder that keeps the runs that were not valid.
-        tell: receives the progress.
-        place: does the runs. Without `jobs`, there are as many as this machine bears.
+        log: receives the progress.
+        executor: does the runs. Without `jobs`, there are as many as this machine bears.
         to: the folder for the regression tests.
         known_file: has the findings that need no test.
 
@@ -74,13 +81,13 @@ def run_hunt(
         UsageError: a name, an option or a file is wrong.
         ClusterError: no run works, the scheduler has gone away, or the store cannot be written.
     """
-    known, chooser = read_known(known_file, tell), Chooser(hunt, place)
+    known, chooser = read_known(known_file, log), Chooser(hunt, executor)
     _require_writable(to)
-    _tell_choices(chooser, tell)
+    _log_choices(chooser, log)
     build = fingerprint([replace(chooser.base, nemesis=hunt.faults)])
     with open_journal(store, hunt, hunt.values.get("seed", secrets.randbelow(10**6)), build) as journal:
-        tell(journal.greeting())
-        state, is_finished = _Hunting(journal, seconds, known, place, tell), False
+        log(journal.greeting())
+        state, is_finished = _Hunting(journal, seconds, known, executor, log), False
         try:
             is_finished = state.search(chooser, store) and state.shrink(to)
         finally:
@@ -91,22 +98,27 @@ def run_hunt(
     return results
 
 
-def _tell_choices(chooser: Chooser, tell: Callable[[str], None]) -> None:
+def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
     sorts = {"workloads": chooser.workloads, "scenarios": [*chooser.scenarios], "faults": chooser.families}
     for title, names in sorts.items():
         if names:
-            tell(f"{title}: {', '.join(names)}")
+            log(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):
-        tell(f"  no {', '.join(name for name, each in chooser.left_out.items() if each == why)}: {why}")
+        log(f"  no {', '.join(name for name, each in chooser.left_out.items() if each == why)}: {why}")
 
 
 class _Hunting:
     """What a hunt has found, and how it spends the rest of its time. The arguments are those of `run_hunt`."""
 
     def __init__(
-        self, journal: Journal, seconds: float, known: Sequence[Known], place: Place, tell: Callable[[str], None]
+        self,
+        journal: Journal,
+        seconds: float,
+        known: Sequence[Known],
+        executor: ExecutorConfig,
+        log: Callable[[str], None],
     ) -> None:
-        self._journal, self._seconds, self._known, self._place, self._tell = journal, seconds, known, place, tell
+        self._journal, self._seconds, self._known, self._executor, self._log = journal, seconds, known, executor, log
         self._sightings = [one for each in journal.outcomes for one in sightings_of(each, known, with_published=True)]
         self._tried = read_json(journal.folder / TRIED, _File).tried if (journal.folder / TRIED).exists() else []
         self._share_s = min(SHRINK_S_MAX, SHRINK_SHARE * seconds)
@@ -122,17 +134,17 @@ class _Hunting:
 
     def search(self, chooser: Chooser, store: Path) -> bool:
         """Do runs until the time for shrinking has come. Return False if a signal came."""
-        journal, place = self._journal, self._place._replace(jobs=self._place.jobs or cpus())
-        is_free = can_look() and not (self._place.jobs or place.scheduler or is_simulated(chooser.base))
-        room = Headroom(place.jobs) if is_free else None
+        journal, executor = self._journal, self._executor._replace(jobs=self._executor.jobs or cpus())
+        is_free = can_look() and not (self._executor.jobs or executor.scheduler or is_simulated(chooser.base))
+        room = Headroom(executor.jobs) if is_free else None
         slots, stalled = (room.slots, room.stalled) if room else (None, None)
-        with place.pool(store, self._tell, slots, reuses=chooser.can_reuse) as pool:
+        with executor.pool(store, self._log, slots, reuses=chooser.can_reuse) as pool:
             progress.begin("hunting")
-            for outcome in search(chooser, pool, journal, self._is_search_over, self._tell, stalled):
+            for outcome in search(chooser, pool, journal, self._is_search_over, self._log, stalled):
                 seen = sightings_of(outcome, self._known, with_published=True)
                 self._sightings += seen
-                self._tell(f"{len(journal.outcomes)}  {_line(outcome, seen)}")
-            self._place = place._replace(jobs=room.jobs) if room else place
+                self._log(f"{len(journal.outcomes)}  {_line(outcome, seen)}")
+            self._executor = executor._replace(jobs=room.jobs) if room else executor
             return not pool.is_stopped
 
     def shrink(self, to: Path) -> bool:
@@ -145,7 +157,7 @@ class _Hunting:
             seconds = min(
                 SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), FIRST_S_MIN * (not self._tried))
             )
-            if (one := _try(left[0], seconds, to, self._place, self._tell)) is None:
+            if (one := _try(left[0], seconds, to, self._executor, self._log)) is None:
                 return False
             self._tried.append(one)
             RunFolder(self._journal.folder).write_json(TRIED, _File(self._tried))
@@ -187,13 +199,13 @@ def _require_writable(folder: Path) -> None:
         raise UsageError(f"no tests can be written into {folder}", "choose another folder with --to")
 
 
-def _try(group: Group, seconds: float, to: Path, place: Place, tell: Callable[[str], None]) -> Tried | None:
+def _try(group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Tried | None:
     """Repeat and shrink the run of a group, and write its test. Return None if a signal came."""
     try:
-        found = shrink(Path(group.store), to, tell, kind=group.identity, minutes=seconds / 60, **place._asdict())
+        found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests
         return Tried.of(group, [f"It could not be repeated: {error.message}"])
     if found.is_stopped:
-        tell(f"the test for the smallest run so far: {found.test}")
+        log(f"the test for the smallest run so far: {found.test}")
         return None
     return Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])

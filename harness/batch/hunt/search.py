@@ -27,14 +27,14 @@ def search(
     pool: Pool,
     journal: Journal,
     is_over: Callable[[], bool],
-    tell: Callable[[str], None] = lambda text: None,
+    log: Callable[[str], None] = lambda text: None,
     stalled: Callable[[], None] | None = None,
 ) -> Iterator[Outcome]:
     """Do the runs that the journal lacks, and yield each outcome when it is in the journal.
 
     No run begins after `is_over` has said so, unless the journal is still empty and no run is going on.
     The folders of runs that are valid or only missed their faults are removed: an hour would fill the disk.
-    A run that only shows a family to be impossible does not count as a result: `tell` gets the reason.
+    A run that only shows a family to be impossible does not count as a result: `log` gets the reason.
     `stalled` is called for each run that had a stall.
 
     Raises:
@@ -55,7 +55,7 @@ def search(
     def accept(outcome: Outcome) -> Outcome | None:
         outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
         if chooser.learn(outcome):
-            tell("  " + (outcome.summary.error or "").partition("\n")[0])
+            log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
         if stalled and _had_stall(outcome):
             stalled()

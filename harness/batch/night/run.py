@@ -22,14 +22,14 @@ from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_to
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome, combination
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.options.config import RunConfig
 
 
 def run_night(
     path: Path,
     store: Path,
-    tell: Callable[[str], None],
+    log: Callable[[str], None],
     jobs: int | None = None,
     scheduler: str = "",
     seconds: float | None = None,
@@ -39,7 +39,7 @@ def run_night(
     Args:
         path: of its file.
         store: the folder that keeps the runs.
-        tell: receives a line for each run.
+        log: receives a line for each run.
         jobs: number of runs at a time on this machine; None: as the file says.
         scheduler: the address of a dask scheduler, whose workers do the runs instead.
         seconds: no run starts after this time; None: as the file says.
@@ -52,7 +52,7 @@ def run_night(
     night = replace(night, minutes=seconds / 60, budget="") if seconds else night
     seed = secrets.randbelow(10**6) if night.seed is None else night.seed
     batch = Batch(night, series_of(night, path), seed, night.seconds, path.parent / night.known)
-    return run_batch(batch, store, Place(jobs or night.jobs, scheduler), tell)
+    return run_batch(batch, store, ExecutorConfig(jobs or night.jobs, scheduler), log)
 
 
 class Batch(NamedTuple):
@@ -76,12 +76,16 @@ class Batch(NamedTuple):
 
 
 def run_batch(
-    batch: Batch, store: Path, place: Place, tell: Callable[[str], None], outcomes: list[Outcome] | None = None
+    batch: Batch,
+    store: Path,
+    executor: ExecutorConfig,
+    log: Callable[[str], None],
+    outcomes: list[Outcome] | None = None,
 ) -> Results:
     """Do a night as `run_night` does. `outcomes` gets those of all runs that count, even after an error."""
-    series, known = batch.series, read_known(batch.known_file, tell)
+    series, known = batch.series, read_known(batch.known_file, log)
     for one in series:
-        with place.checking():
+        with executor.checking():
             campaign.check(one.config)
     variants = {_row_of(one.config): one.variant for one in series}
     total = "" if any(one.seeds is None for one in series) else f"/{sum(one.seeds or 0 for one in series)}"
@@ -95,8 +99,8 @@ def run_batch(
         return outcome
 
     build = fingerprint(one.config for one in series)
-    with place.pool(store, tell) as pool, open_journal(store, batch.identity, batch.seed, build) as journal:
-        tell(journal.greeting())
+    with executor.pool(store, log) as pool, open_journal(store, batch.identity, batch.seed, build) as journal:
+        log(journal.greeting())
         seen += journal.outcomes
         done = {(each.combination, each.config.seed) for each in journal.outcomes}
         runs = in_order(series, journal.seed)
@@ -104,7 +108,7 @@ def run_batch(
         is_finished = False
         try:
             for outcome in drive(pool, left, journal, until_s=journal.start_s + batch.seconds, accept=accept):
-                tell(f"{len(journal.outcomes)}{total}  {outcome.line()}")
+                log(f"{len(journal.outcomes)}{total}  {outcome.line()}")
             is_finished = not pool.is_stopped
         finally:
             begun = {each.combination for each in journal.outcomes}

@@ -75,9 +75,9 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
     """Return the nodes that a fault hit, and that said that they lead when it began or while it lasted."""
-    told = statuses(history)
-    before = {status.node: status for status in told if status.end_ns <= fault.inject_ns}
-    during = (status for status in told if fault.inject_ns < status.end_ns <= end_ns)
+    reported = statuses(history)
+    before = {status.node: status for status in reported if status.end_ns <= fault.inject_ns}
+    during = (status for status in reported if fault.inject_ns < status.end_ns <= end_ns)
     leaders = {status.node for status in (*before.values(), *during) if status.role == "leader"}
     cut = {node for pair in fault.links("unheard").items() for node in (pair[0], *pair[1])}
     return leaders & {*cut, *fault.nodes_hit(leaders)}

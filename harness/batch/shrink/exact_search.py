@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.local_executor import usual_jobs
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_nodes
 from kingslayer.harness.batch.shrink.run import read_failure
@@ -32,40 +32,40 @@ EPISODES: Final = "episodes"
 
 
 def find(
-    path: Path, store: Path, tell: Callable[[str], None], *, kind: str, seconds: float, place: Place
+    path: Path, store: Path, log: Callable[[str], None], *, kind: str, seconds: float, executor: ExecutorConfig
 ) -> Path | None:
     """Return the folder of an exact run with the anomaly of a stored run; None if no run has shown it in time.
 
     Args:
         path: the folder of the stored run.
         store: keeps the exact run. The runs that were judged and lack the anomaly are removed.
-        tell: receives a line for each run.
+        log: receives a line for each run.
         kind: of the anomaly; "" for the run's earliest one.
         seconds: no run begins after this time; with 0, the search has no end.
-        place: does the runs. With 0 jobs, it does as many at a time as suit this machine.
+        executor: does the runs. With 0 jobs, it does as many at a time as suit this machine.
 
     Raises:
         UsageError: it is not an invalid run of a cluster, or the guest cannot repeat it.
         HarnessError: it cannot be read, the first runs are all errors, or a signal came.
     """
     path = path.resolve()
-    failure = read_failure(path, kind, tell)
-    cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), place)
-    if not place.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
+    failure = read_failure(path, kind, log)
+    cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), executor)
+    if not executor.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
         with progress.shown():
             _build_guest()
-    until_s, jobs = time.monotonic() + (seconds or math.inf), place.jobs or usual_jobs([cases[0][0]])
-    tell(f"searching in the guest: {failure.goal.identity}")
-    tell("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
+    until_s, jobs = time.monotonic() + (seconds or math.inf), executor.jobs or usual_jobs([cases[0][0]])
+    log(f"searching in the guest: {failure.goal.identity}")
+    log("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
     progress.begin(f"searching in the guest: {failure.goal.identity}")
     found: list[Path] = []
     turns = takewhile(lambda _: not found, in_turn([config for config, _ in cases]))
-    with progress.shown(seconds), place._replace(jobs=jobs).pool(store, tell) as pool:
+    with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:
         for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
             config, summary = outcome.config, outcome.summary
             case = next(case for each, case in cases if replace(each, seed=config.seed) == config)
             tally = tally_of(case, failure.goal, outcome)
-            tell(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
+            log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
             if summary.store and tally.runs.hits:
                 found.append(Path(summary.store))
             elif summary.store and summary.verdict in ("valid", "unknown"):
@@ -101,7 +101,7 @@ def _build_guest() -> None:
     place.base()
 
 
-def _possible(guesses: Sequence[Case], episodes: RunFolder, place: Place) -> list[tuple[RunConfig, Case]]:
+def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorConfig) -> list[tuple[RunConfig, Case]]:
     """Return the run of each guess that the guest can do, with its case. Those with many nodes come last."""
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
@@ -111,7 +111,7 @@ def _possible(guesses: Sequence[Case], episodes: RunFolder, place: Place) -> lis
         name = f"{hashlib.sha256(case.schedule().encode()).hexdigest()[:12]}.toml"
         config = replace(case.config, schedule=str(episodes.write(name, case.schedule())))
         try:
-            check_possible(config, place)
+            check_possible(config, executor)
             found.append((config, case))
         except UsageError as error:
             refusals.append(error)

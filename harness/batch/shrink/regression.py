@@ -13,7 +13,7 @@ import msgspec
 
 from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.batch.shrink.result import Sized
+from kingslayer.harness.batch.shrink.result import RegressionPlan
 from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.harness.subjects.maelstrom import options as maelstrom
@@ -34,7 +34,7 @@ def name_of(run: str, kind: str) -> str:
     return "_".join(re.findall("[a-z0-9]+", f"test {run} {kind}".lower()))
 
 
-def source(name: str, test: Sized, header: Sequence[str], to: Path = Path()) -> str:
+def source(name: str, test: RegressionPlan, header: Sequence[str], to: Path = Path()) -> str:
     """Return a file for pytest. It expects the faults beside it, in a TOML file with the same name.
 
     Args:
@@ -50,7 +50,7 @@ def source(name: str, test: Sized, header: Sequence[str], to: Path = Path()) -> 
     return (_of_program if config.subject == maelstrom.SYSTEM else write)(name, test, text, to)
 
 
-def _promise(test: Sized) -> str:
+def _promise(test: RegressionPlan) -> str:
     """Return the docstring of the test's function."""
     runs, episodes = amount(test.runs, "run"), amount(test.case.tries, "episode")
     what = f"{runs} of {episodes}" if test.case.is_repeated else runs
@@ -62,7 +62,7 @@ def _again(runs: int, lines: Sequence[str]) -> Sequence[str]:
     return lines if runs == 1 else [f"for _ in range({runs}):", *(f"    {line}" for line in lines)]
 
 
-def _of_cluster(name: str, test: Sized, header: str, to: Path) -> str:
+def _of_cluster(name: str, test: RegressionPlan, header: str, to: Path) -> str:
     config, system = test.case.config, test.case.config.system_and_version()
     given = {key: value for key, value in config.given().items() if key not in _SET_APART}
     words = []
@@ -83,7 +83,7 @@ def _of_cluster(name: str, test: Sized, header: str, to: Path) -> str:
     return _file(header, f"{name}(run_workload)", test, _again(1 if is_virtual else test.runs, call))
 
 
-def _of_program(name: str, test: Sized, header: str, to: Path) -> str:
+def _of_program(name: str, test: RegressionPlan, header: str, to: Path) -> str:
     """Return a test with the fixture `maelstrom`."""
     options = maelstrom.Options.of(test.case.config)
     given = options.given() | {"time_limit": options.time_limit, "nodes": options.node_count or options.nodes}
@@ -95,7 +95,7 @@ def _of_program(name: str, test: Sized, header: str, to: Path) -> str:
     return _file(header + command_line(["pytest", to / f"{name}.py"]), f"{name}(maelstrom)", test, body)
 
 
-def _file(header: str, signature: str, test: Sized, body: Sequence[str]) -> str:
+def _file(header: str, signature: str, test: RegressionPlan, body: Sequence[str]) -> str:
     lines = [
         python_docstring(f"{header}\n"),
         "\nfrom pathlib import Path\n\n",
@@ -106,7 +106,7 @@ def _file(header: str, signature: str, test: Sized, body: Sequence[str]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _of_library(name: str, test: Sized, header: str, to: Path) -> str:
+def _of_library(name: str, test: RegressionPlan, header: str, to: Path) -> str:
     """Return a test that starts the user's own test, with the settings of a case."""
     folder = os.path.relpath(Path.cwd(), to.resolve())
     settings = msgspec.to_builtins(Variation.of(test.case.config))

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from kingslayer.compat import forwarding
 from kingslayer.harness.batch.shrink.cases import BOOT_S, FIRST_S, Case
 from kingslayer.harness.batch.shrink.changes import smaller
 from kingslayer.harness.batch.shrink.rates import tries_needed
@@ -31,7 +32,7 @@ SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6
 
 
-class Sized(NamedTuple):
+class RegressionPlan(NamedTuple):
     """A test: it does `runs` runs of its case, and misses the anomaly with the probability `miss`."""
 
     case: Case
@@ -39,7 +40,7 @@ class Sized(NamedTuple):
     miss: float
 
 
-def sized(case: Case, tally: Tally) -> Sized:
+def sized(case: Case, tally: Tally) -> RegressionPlan:
     """Return the test of a case. It has more episodes only if the anomaly has also come after the first one."""
     in_one_run = case.is_repeated and tally.came_later
     rate = tally.tries if in_one_run else tally.runs
@@ -55,7 +56,7 @@ def sized(case: Case, tally: Tally) -> Sized:
         case = _fitted(case, TEST_S_MAX / runs - BOOT_S)
     if is_simulated(case.config):  # the first seed is one that failed; the others are for changed code
         case, runs = case.changed(seed=case.config.seed if tally.seed is None else tally.seed), max(runs, SEEDS_MIN)
-    return Sized(case, runs, (1 - chance) ** tries)
+    return RegressionPlan(case, runs, (1 - chance) ** tries)
 
 
 def _fitted(case: Case, run_s: float) -> Case:
@@ -130,7 +131,7 @@ def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
     """Return the changes of a case with which the anomaly appeared rarely or never."""
     dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
     tried = ((words, each, shrinker.tally(each)) for words, each in dropped)
-    return [*{words: each for words, each, tally in tried if tally.runs.tries and not tally.is_thin}.items()][
+    return [*{words: each for words, each, tally in tried if tally.runs.tries and not tally.has_problems}.items()][
         :LINES_MAX
     ]
 
@@ -138,3 +139,6 @@ def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
 def _of(shrinker: Shrinker, case: Case) -> str:
     tries = shrinker.tally(case).tries
     return f"{tries.hits} of {amount(tries.tries, 'episode' if case.is_repeated else 'run')}"
+
+
+forwarding.restore(__name__)

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.local_executor import GRACE_S
 from kingslayer.harness.batch.night.identity import Identity, identity_of
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink import regression
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.guesses import as_played, guesses
-from kingslayer.harness.batch.shrink.result import Sized, evidence, explanation, sized
+from kingslayer.harness.batch.shrink.result import RegressionPlan, evidence, explanation, sized
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Budget, Goal, PoolTrials, check_possible
 from kingslayer.harness.check import check
@@ -62,7 +62,7 @@ class Failure(NamedTuple):
 def shrink(
     path: Path,
     to: Path,
-    tell: Callable[[str], None],
+    log: Callable[[str], None],
     *,
     kind: str | Identity,
     minutes: float,
@@ -74,7 +74,7 @@ def shrink(
     Args:
         path: the folder of the run.
         to: the folder for the test and its faults. No file there is replaced.
-        tell: receives the progress.
+        log: receives the progress.
         kind: the kind or the identity of the anomaly that must stay; "" for the run's earliest one.
         minutes: no run begins after this time. With 0, the rate of the run is measured in full, without a search.
         jobs: number of runs at a time.
@@ -85,18 +85,18 @@ def shrink(
         HarnessError: it cannot be read, or no run can be judged.
     """
     budget = Budget.from_now(60 * minutes)
-    failure = read_failure(path, kind, tell)
+    failure = read_failure(path, kind, log)
     progress.begin(f"shrinking: {failure.goal.identity}")  # the check of the stored run had steps of its own
     config = failure.case.config
-    place = Place(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
-    check_possible(config, place)
+    executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
+    check_possible(config, executor)
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     within = f"{round(60 * minutes, 1):g} s" if minutes < 2 else f"{round(minutes, 1):g} min"
-    tell(f"shrinking: {failure.goal.identity}, after {failure.case}" + f". Time: {within}" * bool(minutes))
+    log(f"shrinking: {failure.goal.identity}, after {failure.case}" + f". Time: {within}" * bool(minutes))
     is_stopped = False
-    with scratch_folder(GRACE_S) as scratch, place.pool(Path(scratch.path, "store"), tell) as pool:
-        trials = PoolTrials(pool, place, Path(scratch.path), failure.goal, budget, tell)
-        shrinker = Shrinker(trials, tell)
+    with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
+        trials = PoolTrials(pool, executor, Path(scratch.path), failure.goal, budget, log)
+        shrinker = Shrinker(trials, log)
         try:
             if minutes:
                 shrinker.shrink(failure.guesses)
@@ -135,7 +135,7 @@ def read_failure(path: Path, kind: str | Identity, warn: Callable[[str], None]) 
     return Failure(record.name, case, Goal(identity, min(OK_MIN, summary.ops.ok // 2)), guesses(case, history, began))
 
 
-def write_test(to: Path, failure: Failure, test: Sized, lines: Sequence[str]) -> Path:
+def write_test(to: Path, failure: Failure, test: RegressionPlan, lines: Sequence[str]) -> Path:
     """Write a test with these lines in its header, and its faults beside it. Return the path of the test."""
     stem = regression.name_of(failure.name, failure.goal.identity.kind)
     names = (f"{stem}_{number}" if number > 1 else stem for number in count(1))

@@ -24,7 +24,7 @@ RUNS_MAX: Final = 8
 FINAL_RUNS: Final = 10
 """This many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
 _RARE: Final = "the anomaly appears rarely or never"
-_THIN: Final = "a fixed system might not get a verdict"
+_NO_VERDICT: Final = "a fixed system might not get a verdict"
 
 
 class Tally(NamedTuple):
@@ -34,7 +34,7 @@ class Tally(NamedTuple):
         tries: its episodes, or its runs if it has none.
         runs: those that could be judged.
         failures: the runs that could not.
-        is_thin: a run with the anomaly had another problem, such as few successful operations. So a fixed system might
+        has_problems: a run with the anomaly had another problem, such as few successful operations. So a fixed system might
             not pass it.
         came_later: the anomaly came after the first episode of a run, so more episodes are more chances.
         seed: of the first run with the anomaly.
@@ -44,7 +44,7 @@ class Tally(NamedTuple):
     tries: Rate = Rate()
     runs: Rate = Rate()
     failures: int = 0
-    is_thin: bool = False
+    has_problems: bool = False
     came_later: bool = False
     seed: int | None = None
     guesses: Sequence[Case] = ()
@@ -60,7 +60,7 @@ class Tally(NamedTuple):
             self.tries.plus(more.tries),
             self.runs.plus(more.runs),
             self.failures + more.failures,
-            self.is_thin or more.is_thin,
+            self.has_problems or more.has_problems,
             self.came_later or more.came_later,
             more.seed if self.seed is None else self.seed,
             more.guesses or self.guesses,
@@ -92,7 +92,7 @@ class Shrinker:
 
     Args:
         trials: does the runs.
-        tell: receives a line for each step and each decision.
+        log: receives a line for each step and each decision.
 
     Attributes:
         kept: the best case so far, after the larger ones that it came from. Empty until the anomaly has come back.
@@ -101,11 +101,11 @@ class Shrinker:
         is_minimal: there was time for all smaller cases.
     """
 
-    def __init__(self, trials: Trials, tell: Callable[[str], None]) -> None:
+    def __init__(self, trials: Trials, log: Callable[[str], None]) -> None:
         self.kept: list[Case] = []
         self.dropped: dict[str, Case] = {}
         self.measured, self.is_minimal = Tally(), False
-        self._trials, self._tell = trials, tell
+        self._trials, self._log = trials, log
         self._tallies: dict[bytes, Tally] = {}
         self._hit: list[Case] = []
         self._wanted = {False: WANTED_MIN, True: WANTED_MIN}
@@ -127,7 +127,7 @@ class Shrinker:
 
     def _begin(self, step: str, share: float) -> None:
         if self._has_time(share):
-            self._tell(f"{step}: {self.kept[-1]}")
+            self._log(f"{step}: {self.kept[-1]}")
 
     def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
         for case, more in self._trials.run(cases):
@@ -146,7 +146,7 @@ class Shrinker:
         """
         tally = self.tally(case)
         judged = tally.runs.tries / tally.total
-        return is_small(case), not tally.is_thin, judged * tally.tries.cautious / (case.try_s + REST_S)
+        return is_small(case), not tally.has_problems, judged * tally.tries.cautious / (case.try_s + REST_S)
 
     def _possible(self, cases: Iterable[Case], runs_max: int = 1) -> Iterator[Case]:
         """Yield each case once, if it is possible and has had fewer runs than `runs_max`."""
@@ -158,7 +158,7 @@ class Shrinker:
 
     def _find(self, guesses: Sequence[Case]) -> None:
         """Give each guess a run, round after round. A large case that fails again gives new guesses."""
-        self._tell("bringing the anomaly back")
+        self._log("bringing the anomaly back")
         known = [*self._possible(guesses)]
         for turn in count(1):
             while batch := [*islice(self._possible(known, turn), self._trials.jobs)]:
@@ -198,11 +198,11 @@ class Shrinker:
             verdicts = [(each, self._is_good(each.case)) for each in changes]
             for words, case in (each for each, is_good in verdicts if is_good is False):
                 self.dropped[words] = case
-                self._tell(f"rejected: {words}, {_THIN if self.tally(case).is_thin else _RARE}")
+                self._log(f"rejected: {words}, {_NO_VERDICT if self.tally(case).has_problems else _RARE}")
             for words, case in [each for each, is_good in verdicts if is_good][:1]:
                 self.kept.append(case)
                 self._note_rate()
-                self._tell(f"accepted: {words}, the anomaly still appears")
+                self._log(f"accepted: {words}, the anomaly still appears")
         self.is_minimal = True
 
     def _changes(self) -> Iterator[Change]:
@@ -223,7 +223,7 @@ class Shrinker:
 
     def _is_good(self, case: Case) -> bool | None:
         tally, best = self.tally(case), self.kept[-1]
-        if tally.failures > tally.runs.tries + 1 or (tally.is_thin and not self.tally(best).is_thin):
+        if tally.failures > tally.runs.tries + 1 or (tally.has_problems and not self.tally(best).has_problems):
             return False
         if best.is_repeated and not case.steps and not tally.runs.hits:  # each run had the time of several episodes
             return decide(Rate(0, tally.runs.tries * best.tries), self._wanted[True], is_last=tally.total >= RUNS_MAX)
@@ -239,7 +239,7 @@ class Shrinker:
             if len(self.kept) > 1 and self._has_fallen(case):
                 self.kept.pop()
                 self.measured, self.is_minimal = Tally(), False
-                self._tell(f"the rate has fallen, so going back to: {self.kept[-1]}")
+                self._log(f"the rate has fallen, so going back to: {self.kept[-1]}")
 
     def _has_fallen(self, case: Case) -> bool:
         """Its luck in the search does not count, but one unlucky run should not undo a step."""

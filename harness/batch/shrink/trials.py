@@ -16,7 +16,7 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp
 from kingslayer.harness.batch.night.identity import Identity, identity_of
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.harness.batch.shrink.cases import RUN_S, Case
 from kingslayer.harness.batch.shrink.guesses import guesses
@@ -81,8 +81,8 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
     tries = Rate(len(hit), len(hit | {each for each in played if each <= max(hit)}))
     record = None if is_small(case) else folder.record()
     found = guesses(Case(case.config, record.schedule.steps), history, onsets[0]) if record else ()
-    is_thin = summary.ops.ok < goal.ok_min or bool(summary.problems)
-    return Tally(tries, Rate(1, 1), 0, is_thin, tries.tries > 1, outcome.config.seed, found)
+    has_problems = summary.ops.ok < goal.ok_min or bool(summary.problems)
+    return Tally(tries, Rate(1, 1), 0, has_problems, tries.tries > 1, outcome.config.seed, found)
 
 
 class PoolTrials:
@@ -90,21 +90,27 @@ class PoolTrials:
 
     Args:
         pool: stores its runs below `scratch`. They are removed when they have been read.
-        place: of that pool.
+        executor: of that pool.
         scratch: a temporary folder.
         goal, budget: of the search.
-        tell: receives a line for each run.
+        log: receives a line for each run.
 
     Attributes:
         done: all runs so far.
     """
 
     def __init__(
-        self, pool: Pool, place: Place, scratch: Path, goal: Goal, budget: Budget, tell: Callable[[str], None]
+        self,
+        pool: Pool,
+        executor: ExecutorConfig,
+        scratch: Path,
+        goal: Goal,
+        budget: Budget,
+        log: Callable[[str], None],
     ) -> None:
-        self.jobs = place.jobs
-        self._pool, self._place, self._scratch = pool, place, scratch
-        self._goal, self._budget, self._tell = goal, budget, tell
+        self.jobs = executor.jobs
+        self._pool, self._executor, self._scratch = pool, executor, scratch
+        self._goal, self._budget, self._log = goal, budget, log
         self._numbers: dict[bytes, int] = {}
         self._possible: dict[int, bool] = {}
         self._runs = Counter[int]()
@@ -118,7 +124,7 @@ class PoolTrials:
         """Say whether a case can be run here, and is not much too long for the budget."""
         if (number := self._number(case)) not in self._possible:
             try:
-                check_possible(self._config(case), self._place)
+                check_possible(self._config(case), self._executor)
                 fits = case.config.time_limit_s <= max(self._budget.seconds / 2, 2 * RUN_S)
                 self._possible[number] = fits or is_simulated(case.config)
             except UsageError:
@@ -138,7 +144,7 @@ class PoolTrials:
             tally = self._read(case, outcome)
             if tally.runs.hits or not self._pool.is_stopped:
                 self.done = self.done.plus(tally)
-                self._tell(f"{self.done.total:>4}  {line_of(case, tally, outcome.summary)}")
+                self._log(f"{self.done.total:>4}  {line_of(case, tally, outcome.summary)}")
                 yield case, tally
             if self.done.failures == self.done.total == GIVE_UP_AFTER:
                 why = outcome.summary.error or "; ".join(outcome.summary.reasons)
@@ -194,7 +200,7 @@ def _others(tally: Tally, summary: Summary) -> str:
     return f" ({cut(why, WHY_CHARS_MAX)})" if why else ""
 
 
-def check_possible(config: RunConfig, place: Place) -> None:
+def check_possible(config: RunConfig, executor: ExecutorConfig) -> None:
     """Raise UsageError if a run is not possible in this place."""
-    with place.checking():
+    with executor.checking():
         kind_of(config).check(config)

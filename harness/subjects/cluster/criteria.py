@@ -15,7 +15,7 @@ from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.scenario import Reached
-from kingslayer.nemesis.scenarios import Facts, scenario_in
+from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import RunRecord
 from kingslayer.workloads.workload import traits_of
 
@@ -38,7 +38,7 @@ def _of_scenario(record: RunRecord) -> list[Checker]:
         return []
     if record.expected is not None:
         try:
-            facts = msgspec.convert(record.expected.scenario, Facts | None)
+            facts = msgspec.convert(record.expected.scenario, ScenarioSpec | None)
         except msgspec.ValidationError as error:
             raise HistoryError(f"the scenario in run.json is damaged: {error}") from None
         return [Reached(facts, record.schedule, nodes=record.config.nodes)] if facts else []

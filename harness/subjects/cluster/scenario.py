@@ -25,7 +25,7 @@ from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import GUESS, STATUS, TURN
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis import family
-from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Facts, Scenario, scenario_in
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, UNSEEN
 from kingslayer.nemesis.schedule.run_plan import plan_run
@@ -153,7 +153,7 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
 
 
 async def timed(
-    config: RunConfig, facts: Facts, cluster: Cluster, guess: LeaderGuess | None = None
+    config: RunConfig, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
 ) -> tuple[RunConfig, Schedule, float]:
     """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds."""
     measured_s = None if facts.services else await measure_failover(cluster, guess)
@@ -167,7 +167,9 @@ async def timed(
     return replace(config, time_limit_s=max(config.time_limit_s, end_s)), schedule, failover_s
 
 
-def for_each_node(config: RunConfig, schedule: Schedule, facts: Facts, failover_s: float) -> tuple[RunConfig, Schedule]:
+def for_each_node(
+    config: RunConfig, schedule: Schedule, facts: ScenarioSpec, failover_s: float
+) -> tuple[RunConfig, Schedule]:
     """Return what `timed` has returned, but with at least as many episodes as there are nodes."""
     first_s = max(step.stop_s for step in schedule.steps if step.episode == 1)
     end_s = first_s + (config.nodes - 1) * (first_s - LEAD_S + facts.rest * failover_s)
@@ -186,7 +188,7 @@ class Reached:
     Why it is sound: it never accuses; it only withholds the verdict valid.
     """
 
-    facts: Facts | None
+    facts: ScenarioSpec | None
     schedule: Schedule
     name: str = "scenario"
     nodes: int = NODES_FOR_FAILOVER

@@ -270,9 +270,9 @@ class FunctionClient:
         if method not in self._shared.watched:
             return await self._worker.call(method, args, None)
         aim, turn = self._aim(stop, method) if stop else Aim(), self._shared.turn
-        at_wait = self._shared.methods[method] and (aim.request or aim.place.startswith(AWAIT))
+        at_wait = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
         if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare) or is_handover(
-            aim.place
+            aim.location
         ):
             return await self._watch(method, args, stop, aim)
         try:
@@ -303,9 +303,9 @@ class FunctionClient:
             has_succeeded = answer == self._name if method == "leader" else bool(answer) or method not in ANSWERS
             return answer
         finally:
-            places = trap.passed if method in self._called else set()
-            places |= {END} if has_succeeded and method in ANSWERS else set()
-            self._shared.workers.sites.passed(method, places, has_succeeded)
+            locations = trap.passed if method in self._called else set()
+            locations |= {END} if has_succeeded and method in ANSWERS else set()
+            self._shared.workers.sites.passed(method, locations, has_succeeded)
             self._called.add(method)
 
     def _is_late(self, method: str) -> bool:
@@ -313,9 +313,9 @@ class FunctionClient:
         timeout_s, age_s = self._shared.timeout_s, (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
         return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
 
-    async def _reached(self, stop: Breakpoint | None, method: str, place: str) -> bool:
+    async def _reached(self, stop: Breakpoint | None, method: str, location: str) -> bool:
         """Wait at a breakpoint, and return whether the call is to be cancelled."""
-        is_cancelled = stop is not None and await stop.reached(self._slot.name, method, place) and stop.cancels
+        is_cancelled = stop is not None and await stop.reached(self._slot.name, method, location) and stop.cancels
         if is_cancelled and method in ANSWERS and next(self._shared.keeps):
             self._calls_left = CALLS_AFTER_CANCEL
         return is_cancelled

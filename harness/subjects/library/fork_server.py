@@ -83,13 +83,13 @@ class _Worker:
             decision.set_result(message.is_cancelled)
 
     async def _call(self, request: Request) -> Any:
-        async def reached(place: str) -> bool:
+        async def reached(location: str) -> bool:
             decision = self._trapped[request.number] = asyncio.get_running_loop().create_future()
-            self._channel.send_partial(request.number, place)
+            self._channel.send_partial(request.number, location)
             return bool(await decision)
 
-        def block(place: str) -> None:
-            self._channel.send_partial(request.number, place)
+        def block(location: str) -> None:
+            self._channel.send_partial(request.number, location)
             select.select([self._channel.writer.get_extra_info("socket")], [], [])  # until GoOn comes
 
         match request.method:

@@ -282,9 +282,9 @@ class _Lock(_Running):
 
         async def may_pass() -> bool:
             if 1 < (number := next(numbers)) <= REQUESTS_MAX:
-                trap.passed.add(place := f"its request {number}")
-                if number == trap.aim.request or trap.aim.includes(place):
-                    await trap.reached(place)
+                trap.passed.add(location := f"its request {number}")
+                if number == trap.aim.request or trap.aim.includes(location):
+                    await trap.reached(location)
                     await self._awake.wait()
             return not self.has_ended
 

@@ -75,13 +75,13 @@ class _Steps:
 
     def stop_at(self, stack: Sequence[_Frame]) -> str:
         """Take the next step. Return its place if the call stops there, and else ""."""
-        place, self._last, self._left = self._place(stack), stack, self._left - 1
-        if place:
-            self._trap.passed.add(place)
-        if self._has_stopped or not (self._left == 0 or (place and self._trap.aim.includes(place))):
+        location, self._last, self._left = self._place(stack), stack, self._left - 1
+        if location:
+            self._trap.passed.add(location)
+        if self._has_stopped or not (self._left == 0 or (location and self._trap.aim.includes(location))):
             return ""
         self._has_stopped = True
-        return (_line(stack) or ("a wait" if self._prefix else "a request")) if self._left == 0 else place
+        return (_line(stack) or ("a wait" if self._prefix else "a request")) if self._left == 0 else location
 
     def _place(self, stack: Sequence[_Frame]) -> str:
         """Return "" for the first request, before which nothing has happened, and for the parts of one statement."""
@@ -109,8 +109,8 @@ def _watching(requests: _Steps, stop: Callable[[str], object]) -> Iterator[None]
             is_request = _is_request(called.__name__, called.__self__)
         else:
             is_request = event == "call" and frame.f_code.co_name in _QUERIES
-        if is_request and (place := requests.stop_at(_stack(frame))):
-            stop(place)
+        if is_request and (location := requests.stop_at(_stack(frame))):
+            stop(location)
 
     before = sys.getprofile()
     sys.setprofile(watch)
@@ -139,8 +139,8 @@ class Handovers:
         """Announce that the caller gives something to the waiters, without another wait in between."""
         for waiter in self.waiters:
             waiter.meets_handover = True
-        if self.waiters and (place := self.waiters[0].stop_at_handover(BEFORE_HANDOVER)):
-            await self.waiters[0].ask(place)
+        if self.waiters and (location := self.waiters[0].stop_at_handover(BEFORE_HANDOVER)):
+            await self.waiters[0].ask(location)
 
 
 async def call_async(call: Awaitable[Any], trap: Trap, handovers: Handovers | None = None) -> Any:
@@ -174,15 +174,15 @@ class _AsyncCall:
         self.cancelled_at = ""
         self.meets_handover = self.is_over = False
 
-    async def ask(self, place: str) -> None:
-        if await self._trap.reached(place) and not (self.is_over or self.cancelled_at):
-            self.cancelled_at = place
+    async def ask(self, location: str) -> None:
+        if await self._trap.reached(location) and not (self.is_over or self.cancelled_at):
+            self.cancelled_at = location
             self.task.cancel()
 
     def stop_at_handover(self, when: str) -> str:
         """Note the place of the present wait. Return it if the call stops there, and else ""."""
-        self._trap.passed.add(place := f"{AWAIT}{_line(_stack_of_wait(self._call)) or 'a wait'}{when}")
-        return place if self._trap.aim.includes(place) and not self.cancelled_at else ""
+        self._trap.passed.add(location := f"{AWAIT}{_line(_stack_of_wait(self._call)) or 'a wait'}{when}")
+        return location if self._trap.aim.includes(location) and not self.cancelled_at else ""
 
     def __await__(self) -> Generator[Any, None, Any]:
         trap, steps = self._trap, self._call.__await__()
@@ -194,14 +194,14 @@ class _AsyncCall:
                     awaited = steps.send(None) if error is None else steps.throw(error)
             except StopIteration as end:
                 return end.value
-            place, error, self.meets_handover = waits.stop_at(_stack_of_wait(self._call)), None, False
-            decision = asyncio.create_task(self.ask(place)) if place else None
+            location, error, self.meets_handover = waits.stop_at(_stack_of_wait(self._call)), None, False
+            decision = asyncio.create_task(self.ask(location)) if location else None
             try:
                 yield awaited
             except BaseException as raised:
                 error = raised
-            if self.meets_handover and not (error or decision) and (place := self.stop_at_handover(AFTER_HANDOVER)):
-                decision = asyncio.create_task(self.ask(place))
+            if self.meets_handover and not (error or decision) and (location := self.stop_at_handover(AFTER_HANDOVER)):
+                decision = asyncio.create_task(self.ask(location))
             if decision is not None and not decision.done():
                 try:
                     yield from asyncio.shield(decision)

@@ -350,6 +350,9 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.api.errors:is_mistake": "kingslayer.history.unexpected:names_a_mistake",
     # 0.3.0
     "kingslayer.harness.places.sandbox:sandbox_of": "kingslayer.harness.subjects.cluster.sandboxed.choice:sandbox_of",
+    "kingslayer.harness.batch.place:Place": "kingslayer.harness.batch.place:ExecutorConfig",
+    "kingslayer.harness.batch.shrink.result:Sized": "kingslayer.harness.batch.shrink.result:RegressionPlan",
+    "kingslayer.nemesis.scenarios:Facts": "kingslayer.nemesis.scenarios:ScenarioSpec",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
 

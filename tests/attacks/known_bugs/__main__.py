@@ -9,7 +9,7 @@ import click
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.batch.night.results import is_judged
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from tests.attacks.known_bugs import examples
 from tests.attacks.known_bugs.rows import read_rows
 from tests.attacks.known_bugs.searches import Searches, first_fit, minutes_of
@@ -113,7 +113,7 @@ def main(names, minutes, jobs, scheduler, seed, store):
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), *folders]))
     store.mkdir(parents=True, exist_ok=True)
     searches = Searches(
-        store, Place(jobs, scheduler), "netns", seed
+        store, ExecutorConfig(jobs, scheduler), "netns", seed
     )  # the time of servers in containers is not counted
     results = [(row, *measure(row, searches, minutes)) for row in rows]
     print(report(results))

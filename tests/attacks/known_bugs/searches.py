@@ -12,7 +12,7 @@ from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.night.journal import open_journal
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.store import SCHEDULE
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.nemesis.schedule import file
@@ -43,7 +43,7 @@ class Searches(NamedTuple):
     """Does runs, and keeps them. No journal is ever finished, so each call goes on where the last one stopped."""
 
     store: Path
-    place: Place
+    executor: ExecutorConfig
     backend: str
     seed: int
 
@@ -64,8 +64,8 @@ class Searches(NamedTuple):
                 return minutes_of(journal.outcomes) >= minutes
 
             if not is_over():
-                chooser = Chooser(hunt, self.place)
-                if not self.place.scheduler:
+                chooser = Chooser(hunt, self.executor)
+                if not self.executor.scheduler:
                     asyncio.run(system_of(chooser.base).install())
                 with self._pool(store, chooser.can_reuse) as pool:
                     for outcome in search(chooser, pool, journal, is_over):
@@ -92,7 +92,7 @@ class Searches(NamedTuple):
 
     @contextmanager
     def _pool(self, store, reuses=False):
-        with self.place.pool(store, print, reuses=reuses) as pool:
+        with self.executor.pool(store, print, reuses=reuses) as pool:
             yield pool
             if pool.is_stopped:
                 raise KeyboardInterrupt

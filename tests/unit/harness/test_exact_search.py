@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from kingslayer.harness.batch import local_executor
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import exact_search as search
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.cli import findings
@@ -53,7 +53,7 @@ def test_an_exact_hunt_draws_no_run_that_is_too_large(tmp_path):
     """What the user gives stays."""
 
     def sizes(**values):
-        chooser = Chooser(Hunt("etcd", ("register",), ("kill",), {"exact": True, **values}), Place(1))
+        chooser = Chooser(Hunt("etcd", ("register",), ("kill",), {"exact": True, **values}), ExecutorConfig(1))
         runs = [chooser.choose(1, number, Path(tmp_path)).config for number in range(20)]
         return max(each.nodes for each in runs), max(each.rate for each in runs)
 

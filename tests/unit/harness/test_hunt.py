@@ -23,7 +23,7 @@ from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.night.known import Known
 from kingslayer.harness.batch.night.sightings import Sighting
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import Shrunk
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
@@ -49,7 +49,7 @@ def folder(tmp_path, monkeypatch):
 
 def chosen(hunt, count):
     """Return the first runs of a hunt."""
-    chooser = Chooser(hunt, Place(1))
+    chooser = Chooser(hunt, ExecutorConfig(1))
     return [chooser.choose(1, number, Path()).config for number in range(count)]
 
 
@@ -84,13 +84,15 @@ def answer(monkeypatch, *results):
 def hunt(seconds):
     """Hunt in the system memory."""
     files = {"to": Path("regressions"), "known_file": Path("known.toml")}
-    return run.run_hunt(Hunt("memory", values={"seed": 0}), seconds, Path("store"), print, place=Place(1), **files)
+    return run.run_hunt(
+        Hunt("memory", values={"seed": 0}), seconds, Path("store"), print, executor=ExecutorConfig(1), **files
+    )
 
 
 def test_all_workloads_scenarios_and_families_have_their_turn():
     """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
     given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
-    configs, chooser = chosen(given, 150), Chooser(given, Place(1))
+    configs, chooser = chosen(given, 150), Chooser(given, ExecutorConfig(1))
     swarms = [plan_run(each) for each in configs if each.schedule]
     assert {each.workload for each in configs} == {*chooser.workloads}
     assert {name for each in configs if not each.schedule for name in each.nemesis} == {*chooser.scenarios}
@@ -121,7 +123,7 @@ def test_named_faults_decide_the_scenarios(faults, values, played, families):
     """A hunt has those that are named, and those that need only the named families and fit its nodes."""
     Path("mine.toml").write_text(scenarios.FILES["blackout"].read_text())
     given = Hunt("coordinator", ("lease", "watch"), faults, {"backend": "simulated", **values})
-    chooser = Chooser(given, Place(1))
+    chooser = Chooser(given, ExecutorConfig(1))
     assert ([*chooser.scenarios], chooser.families) == (played, families)
     assert {name for each in chosen(given, 20) for name in each.nemesis} == {*played, *families}
 
@@ -173,7 +175,7 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
     steps = [step for each in chosen(Hunt("memory"), 40) if each.schedule for step in plan_run(each).steps]
     assert {step.kind for step in steps} == {"pause"}
     assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
-    assert Chooser(Hunt("memory", faults=("kill",)), Place(1)).families == ["kill"]
+    assert Chooser(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).families == ["kill"]
 
 
 @pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
@@ -181,7 +183,7 @@ def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
     """It is the system's mistake, and no run begins."""
     monkeypatch.setattr(find_system("memory"), member, value, raising=False)
     with pytest.raises(ContractError, match=member):
-        Chooser(Hunt("memory"), Place(1))
+        Chooser(Hunt("memory"), ExecutorConfig(1))
 
 
 @pytest.mark.netns
@@ -198,14 +200,14 @@ def test_only_what_is_promised_is_chosen():
     """NATS flushes if it can, and has no power failure if it cannot. Redis has no failover, unless the user asks."""
     values = {"backend": "netns"}
     new, old, redis = (
-        Chooser(Hunt(name, values=values), Place(1)) for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
+        Chooser(Hunt(name, values=values), ExecutorConfig(1)) for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
     )
     configs = [new.choose(1, number, Path()).config for number in range(6)]
     assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
     assert {"log", "queue"} <= {*new.workloads} - {*redis.workloads}
     assert "power" not in (*new.left_out, *old.families)
     assert {"partition", "kill", "pause"} <= {*redis.left_out} - {*redis.families}
-    assert Chooser(Hunt("redis:7.0.15", faults=("kill",), values=values), Place(1)).families == ["kill"]
+    assert Chooser(Hunt("redis:7.0.15", faults=("kill",), values=values), ExecutorConfig(1)).families == ["kill"]
 
 
 @pytest.mark.netns
@@ -311,12 +313,12 @@ def test_a_hunt_resumes(monkeypatch):
 
 def test_a_family_that_the_servers_refuse_is_dropped():
     """Unless the user has asked for it."""
-    chooser = Chooser(Hunt("memory"), Place(1))
+    chooser = Chooser(Hunt("memory"), ExecutorConfig(1))
     refused = Outcome(chooser.base, NO_KILL, is_refused=True)
     chooser.learn(refused)
     assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
     with pytest.raises(UsageError) as caught:
-        Chooser(Hunt("memory", faults=("kill",)), Place(1)).learn(refused)
+        Chooser(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).learn(refused)
     assert gives(caught.value.message, "kill", "memory")
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
@@ -97,7 +97,7 @@ def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
     monkeypatch.setattr(
         "kingslayer.harness.batch.local_executor.LocalExecutor.run", lambda _, config: replace(stale, config=config)
     )
-    searches = Searches(tmp_path, Place(1), "simulated", 0)
+    searches = Searches(tmp_path, ExecutorConfig(1), "simulated", 0)
 
     def seeds(*limits):
         return [each.config.seed for each in searches.search(ROW, "1", *limits)]

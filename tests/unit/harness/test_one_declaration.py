@@ -14,7 +14,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.night.plan import Night, series_of
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.regression import source
-from kingslayer.harness.batch.shrink.result import Sized
+from kingslayer.harness.batch.shrink.result import RegressionPlan
 from kingslayer.harness.cli import run
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.options.config import OPTIONS, RunConfig
@@ -57,7 +57,7 @@ def test_a_night_means_what_the_flags_mean() -> None:
 
 def test_a_shrunk_test_loses_no_option() -> None:
     """Each is a keyword of its call."""
-    tree = ast.parse(source("test_it", Sized(Case(CONFIG, ()), 1, 0), []))
+    tree = ast.parse(source("test_it", RegressionPlan(Case(CONFIG, ()), 1, 0), []))
     (call,) = (node for node in ast.walk(tree) if isinstance(node, ast.Call) and node.keywords)
     given = {each.arg: ast.literal_eval(each.value) for each in call.keywords if each.arg != "schedule"}
     assert given == VALUES | {"system": "memory:1", "seed": 0, "seeds": 1}
@@ -65,7 +65,7 @@ def test_a_shrunk_test_loses_no_option() -> None:
 
 def test_the_options_of_the_machines_go_to_pytest() -> None:
     """A test on a real cluster cannot choose them."""
-    text = source("test_it", Sized(Case(replace(CONFIG, backend="ssh", hosts="a,b,c"), ()), 1, 0), [])
+    text = source("test_it", RegressionPlan(Case(replace(CONFIG, backend="ssh", hosts="a,b,c"), ()), 1, 0), [])
     assert "--cluster=3 --cluster-backend=ssh --cluster-hosts=a,b,c --cluster-nemesis=none" in text
     assert "nodes=" not in text
 
@@ -73,7 +73,7 @@ def test_the_options_of_the_machines_go_to_pytest() -> None:
 def test_a_shrunk_test_of_a_users_system_runs_where_that_is_found() -> None:
     """The path of a description holds in the user's folder, not in that of the test."""
     case = Case(replace(CONFIG, system="kingslayer.toml", version="dev", backend="netns"), ())
-    text = source("test_it", Sized(case, 1, 0), [], Path("regressions"))
+    text = source("test_it", RegressionPlan(case, 1, 0), [], Path("regressions"))
     assert "pytest regressions/test_it.py --cluster-system=kingslayer.toml:dev" in text
 
 

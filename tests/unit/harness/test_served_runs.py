@@ -18,11 +18,11 @@ import pytest
 
 from kingslayer import ClusterError, ContractError, JobQueue, Server, UsageError, Workers
 from kingslayer.clusters.agent.processes import thread_states
-from kingslayer.harness.batch.place import Place
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_workers
-from kingslayer.harness.batch.shrink.result import Sized
+from kingslayer.harness.batch.shrink.result import RegressionPlan
 from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import server_nodes
@@ -90,11 +90,13 @@ def test_a_found_anomaly_becomes_a_test():
     failure = shrinking.read_failure(Path("store/latest"), "", print)
     small = next(fewer_workers(Case.repeating(failure.case.config, failure.case.steps, 0.5).times(1))).case
     assert (small.sizes(), small.steps[0].params["nodes"]) == ("2 workers", ["w1", "w2"])
-    with Place(1).pool(Path("scratch/store"), print) as pool:
-        trials = PoolTrials(pool, Place(1), Path("scratch").absolute(), failure.goal, Budget.from_now(0), print)
+    with ExecutorConfig(1).pool(Path("scratch/store"), print) as pool:
+        trials = PoolTrials(
+            pool, ExecutorConfig(1), Path("scratch").absolute(), failure.goal, Budget.from_now(0), print
+        )
         ((_, tally),) = trials.run([small])
     assert tally.runs == (1, 1)
-    test = shrinking.write_test(Path("regressions"), failure, Sized(small, 1, 0), [])
+    test = shrinking.write_test(Path("regressions"), failure, RegressionPlan(small, 1, 0), [])
     call = [sys.executable, "-c", f"import runpy; runpy.run_path({str(test)!r})[{test.stem!r}]()"]
     assert b"AnomalyFound: double grant" in subprocess.run(call, capture_output=True).stderr
     (step,) = RunFolder(*Path("store").glob("regression-*/latest")).record().schedule.steps

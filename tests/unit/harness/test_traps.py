@@ -37,22 +37,22 @@ def code():
     return names
 
 
-@pytest.mark.parametrize(("method", "place"), [("give", "mine.py:4"), ("release", "locks.py:4")])
-def test_the_place_of_a_request(code, method, place):
+@pytest.mark.parametrize(("method", "location"), [("give", "mine.py:4"), ("release", "locks.py:4")])
+def test_the_place_of_a_request(code, method, location):
     """It is the user's innermost line, or the line of the library's method if the user has none."""
-    places = []
-    call_plain(partial(code[method]), Trap(Aim(2), None, set()), places.append)
-    assert places == [place]
+    locations = []
+    call_plain(partial(code[method]), Trap(Aim(2), None, set()), locations.append)
+    assert locations == [location]
 
 
-@pytest.mark.parametrize(("method", "place"), [("give_async", "mine.py:6"), ("release_async", "locks.py:7")])
-def test_the_place_of_a_wait(code, method, place):
+@pytest.mark.parametrize(("method", "location"), [("give_async", "mine.py:6"), ("release_async", "locks.py:7")])
+def test_the_place_of_a_wait(code, method, location):
     """An async call names the same lines as a plain one."""
 
     async def cancels(_):
         return True
 
-    with pytest.raises(Indefinite, match=f"{place}$"):
+    with pytest.raises(Indefinite, match=f"{location}$"):
         asyncio.run(call_async(code[method](), Trap(Aim(2), cancels, set())))
 
 
@@ -61,7 +61,7 @@ def test_a_call_tells_the_places_between_its_requests(code):
     stops = []
     call_plain(code["give"], trap := Trap(Aim(), None, set()), stops.append)
     assert (trap.passed, stops) == ({"locks.py:4"}, [])
-    for aim in (Aim(place="locks.py:4"), Aim(but=()), Aim(but=("locks.py:4",)), Aim(but=(), waits=True)):
+    for aim in (Aim(location="locks.py:4"), Aim(but=()), Aim(but=("locks.py:4",)), Aim(but=(), waits=True)):
         call_plain(code["give"], Trap(aim, None, set()), stops.append)
     assert stops == ["locks.py:4"] * 2
 
@@ -76,4 +76,4 @@ def test_an_async_call_is_blocked_before_a_request(code):
     stops = []
     asyncio.run(call_async(give(), trap := Trap(Aim(but=()), None, set(), stops.append)))
     assert stops == ["locks.py:4"]
-    assert [place.startswith(AWAIT) for place in sorted(trap.passed)] == [False, True]
+    assert [location.startswith(AWAIT) for location in sorted(trap.passed)] == [False, True]
