@@ -96,8 +96,10 @@ class Sites:
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
         """Note that a fault has waited for a site. A miss counts too, because some code runs only once."""
         self._turns[action][site] += 1
-        self._misses[site] += not is_hit
-        self._hit |= {site} if is_hit else set()
+        if is_hit:
+            self._hit.add(site)
+        else:
+            self._misses[site] += 1
 
     def is_steady(self, site: str) -> bool:
         """Return whether calls pass a site all the time."""
@@ -108,7 +110,9 @@ class Sites:
         """Return the sites for the next fault of a family."""
         turns = self._turns[action]
         known = {
-            name: Site(visits, visits * self.is_steady(name), turns[name], frozenset([action][: turns[name]]))
+            name: Site(
+                visits, visits if self.is_steady(name) else 0, turns[name], frozenset([action] if turns[name] else [])
+            )
             for name in self._usable(cancels)
             if (visits := self._visits[name]) and (name in self._hit or self._misses[name] < MISSES_MAX)
         }

@@ -203,7 +203,10 @@ class WorkerGroup(Generic[W]):
                 if arrival.was_hit.result():
                     self._misses = 0
                     return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.location}
-            self._misses = 0 if arrival else self._misses + (not stop.is_rare)
+            if arrival:
+                self._misses = 0
+            elif not stop.is_rare:
+                self._misses += 1
             return {}
         finally:
             self.breakpoint, stop.is_set = None, False

@@ -78,7 +78,10 @@ def _of_system(config: RunConfig) -> Iterator[Path]:
             if program := shutil.which(word) if source.suffix == ".toml" or "/" in word else None:
                 yield Path(program)
             for path in source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ():
-                yield from _code_below(path) if path.is_dir() else [path] * (path.suffix != ".log")
+                if path.is_dir():
+                    yield from _code_below(path)
+                elif path.suffix != ".log":
+                    yield path
 
 
 def _code_below(top: Path) -> Iterator[Path]:

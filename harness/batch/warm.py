@@ -64,7 +64,7 @@ class Warm:
                 self.process = subprocess.Popen(  # noqa: S603
                     argv,
                     stdout=subprocess.DEVNULL,
-                    stderr=machines and subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL if machines else None,
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,
                 )

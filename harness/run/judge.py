@@ -95,7 +95,8 @@ def judge(
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
     shortfall = (stats or Stats(min_ok=min_ok)).shortfall(history) if of_run else ()
     problems = _problems(history, end, errors)
-    problems += _all_missed(history) if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED else []
+    if _is_whole(end) and verdict.cause is not Cause.FAULT_MISSED:
+        problems += _all_missed(history)
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
     counts = history.counts()
     listed = [*verdict.checks, *_of_run(history, problems, early, of_run)]
@@ -105,7 +106,9 @@ def judge(
     elif verdict.status == "valid" and status == "unknown" and not counts.ok:
         why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
         remarks = (why, *remarks)
-    causes = [check.cause for check in listed if check.is_missing] + [Cause.INTERRUPTED] * interrupted
+    causes = [check.cause for check in listed if check.is_missing]
+    if interrupted:
+        causes.append(Cause.INTERRUPTED)
     return Summary(
         verdict=status,
         checks=tuple(listed),

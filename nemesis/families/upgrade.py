@@ -83,7 +83,10 @@ class Upgrade:
     async def heal(self) -> dict[str, Any]:
         """Start the other version, and wait until the server names it. One that ends is for the checker of recovery."""
         node = self._cluster.nodes[self._hit[0]]
-        (self._system.upgraded.discard if self._goes_back else self._system.upgraded.add)(node.name)
+        if self._goes_back:
+            self._system.upgraded.discard(node.name)
+        else:
+            self._system.upgraded.add(node.name)
         evidence = await restart_dead(self._cluster, self._hit)
 
         async def look() -> list[str]:

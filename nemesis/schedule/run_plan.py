@@ -163,8 +163,10 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
     path = Path(config.schedule)
     is_toml = path.suffix == language.SUFFIX
     schedule = language.read_exact(path, nodes, config.time_limit_s, random) if is_toml else file.load(path, nodes)
-    for step in schedule.steps if families is not None else ():
-        if step.when or step.kind not in (families or ()):
+    if families is None:
+        return schedule
+    for step in schedule.steps:
+        if step.when or step.kind not in families:
             why = (
                 "it waits for an event (`when`), which works only in a test of a cluster"
                 if step.when

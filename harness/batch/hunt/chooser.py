@@ -160,7 +160,7 @@ class Chooser:
         return replace(self.base, nemesis=() if name == NONE else (name,))
 
     def _why_never(self, name: str) -> str:
-        if name not in (self._info.survives or (name,)):
+        if self._info.survives and name not in self._info.survives:
             return "they are not in the system's `survives`"
         reasons = [why_unpromised(replace(self.base, workload=workload), name) for workload in self.workloads]
         return reasons[0] if all(reasons) else ""
@@ -168,8 +168,9 @@ class Chooser:
     def _possible(self, names: Sequence[str], run: Callable[[str], RunConfig], *, is_named: bool) -> list[str]:
         """Return the names whose runs are possible. One must be; and all, if the user has named them."""
         refusals = {name: self._refusal(run(name)) for name in names}
-        if (all, any)[is_named](refusals.values()):
-            raise next(filter(None, refusals.values()))
+        errors = [error for error in refusals.values() if error is not None]
+        if errors and (is_named or len(errors) == len(refusals)):
+            raise errors[0]
         return [name for name, refusal in refusals.items() if refusal is None]
 
     def _refusal(self, config: RunConfig) -> UsageError | None:
@@ -266,7 +267,9 @@ class Chooser:
         if self.base.exact:
             values |= {key: min(values[key], most) for key, most in EXACT.items() if key in self._varied}
         if "nodes" in self._varied:
-            values["nodes"] = max(values["nodes"], self._info.nodes_min, NODES_WITH_PEERS * self._info.needs_peers)
+            values["nodes"] = max(
+                values["nodes"], self._info.nodes_min, NODES_WITH_PEERS if self._info.needs_peers else 1
+            )
         if "time_limit" in self._varied:
             values["time_limit"] = max(values["time_limit"], 1.25 * values["interval"])
         elif "interval" in self._varied:

@@ -98,7 +98,8 @@ class Headroom:
         if now.time_s - last.time_s >= LOOK_S:
             self._last, busy = now, (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
             if busy > BUSY_HIGH or now.free_bytes < FREE_BYTES_MIN:
-                self.jobs -= self.jobs > self._cpus
+                if self.jobs > self._cpus:
+                    self.jobs -= 1
             elif now.time_s >= self._calm_s and (busy < BUSY_LOW or self.jobs < self._cpus):
                 self.jobs = min(self.jobs + max(1, self._cpus // 2), JOBS_PER_CPU_MAX * self._cpus)
         return self.jobs

@@ -155,7 +155,7 @@ class _Hunting:
                 self._tried += _left_for_later(left, self._tried)
                 break
             seconds = min(
-                SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), FIRST_S_MIN * (not self._tried))
+                SHRINK_S_MAX, max(left_s / len(left), min(left_s, self._share_s), 0 if self._tried else FIRST_S_MIN)
             )
             if (one := _try(left[0], seconds, to, self._executor, self._log)) is None:
                 return False
@@ -187,7 +187,7 @@ def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
     config, summary = outcome.config, outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
     what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
-    found = dict.fromkeys(f"{each.identity}{' (known)' * each.is_known}" for each in seen)
+    found = dict.fromkeys(f"{each.identity} (known)" if each.is_known else str(each.identity) for each in seen)
     why = ", ".join(found) or outcome.why().partition("\n")[0]
     return f"{what}, {summary.ops.ok:,} ok: {cut(why, WHY_CHARS_MAX)}".removesuffix(": ")
 

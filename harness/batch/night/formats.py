@@ -135,6 +135,6 @@ def html(results: Results, outcomes: Sequence[Outcome]) -> str:
     for row, group in sorted(campaign.by_row(outcomes).items()):
         states = [_state(results, each) for each in group]
         for state in sorted(set(states)):
-            colour, first = {"new": "invalid"}.get(state, state), group[states.index(state)]
+            colour, first = "invalid" if state == "new" else state, group[states.index(state)]
             entries.append(Entry(*row, colour, f"{states.count(state)} {state}", link(first.summary.store)))
     return page("night.html", grids=grids(entries), results=results, headline=headline(results), link=link)

@@ -64,7 +64,11 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def exit_code(self) -> int:
         """Known findings and single errors do not count. But a row without evidence is not a pass."""
-        return 1 if self.new else 130 if not self.is_finished else 4 if self.untested else 0
+        if self.new:
+            return 1
+        if not self.is_finished:
+            return 130
+        return 4 if self.untested else 0
 
 
 def is_judged(outcome: Outcome) -> bool:

@@ -95,7 +95,8 @@ class Case(NamedTuple):
         parts = [fault_table(step) for step in self.steps]
         if self.rest_s is not None:
             head = "# These faults are one episode, which comes as often as it fits into the time limit.\n"
-            head += "# n1 is the node that leads when the episode begins.\n" * self._has_ranks
+            if self._has_ranks:
+                head += "# n1 is the node that leads when the episode begins.\n"
             parts.insert(0, head + table("[episode]", {"first": FIRST_S, "rest": self.rest_s}))
         return "\n".join(parts) or "# No fault is needed.\n"
 
@@ -107,7 +108,7 @@ class Case(NamedTuple):
     def __str__(self) -> str:
         few = len(self.steps) <= FAULTS_FEW
         faults = ", ".join(map(self.name_of, self.steps)) if few else amount(len(self.steps), "fault")
-        often = f", {self.tries} times" * (self.tries > 1)
+        often = f", {self.tries} times" if self.tries > 1 else ""
         return f"{faults or 'no fault'}{often}; {self.sizes()}, {self.config.time_limit_s:g} s"
 
     def sizes(self) -> str:
@@ -130,7 +131,9 @@ class Case(NamedTuple):
 
     def _whom(self, step: Step) -> str:
         params = step.params
-        nodes = params.get("nodes") or params.get("order", ())[: params.get("shape") == "one"]
+        nodes = params.get("nodes") or ()
+        if not nodes and params.get("shape") == "one":
+            nodes = params.get("order", ())[:1]
         if params.get("target") == "all-but-leader":
             return "all but the leader"
         if len(nodes) >= self.config.nodes:

@@ -41,8 +41,9 @@ def stronger(case: Case) -> Iterator[Case]:
     if case.rest_s is not None:
         yield from (*on_all(case), longer(case), on_leader(case))
         yield from (_stretched(case, 0.5), Case.repeating(config, case.steps, REST_S / 2))
-        for step in case.steps[: FAULTS_FEW * (len(case.steps) > 1)]:
-            yield _swapped(case, step, _lasting(step, 2 * length_s(step)))
+        if len(case.steps) > 1:
+            for step in case.steps[:FAULTS_FEW]:
+                yield _swapped(case, step, _lasting(step, 2 * length_s(step)))
         for step in case.steps[1:FAULTS_FEW]:
             yield _swapped(case, step, at(step, step.start_s / 2, step.stop_s - step.start_s / 2))
             yield _swapped(case, step, at(step, step.start_s + 0.5, step.stop_s + 0.5))

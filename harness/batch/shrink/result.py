@@ -85,7 +85,7 @@ def explanation(failed: Case, case: Case, shrinker: Shrinker, *, is_stopped: boo
     is_new = tally.total == shrinker.measured.total
     lines = [*_trigger(case)]
     if tally.runs.tries:
-        episodes = f", and in {tally.tries} episodes" * case.is_repeated
+        episodes = f", and in {tally.tries} episodes" if case.is_repeated else ""
         runs = f"{tally.runs} runs of {case.config.time_limit_s:g} s"
         source = "" if is_new else " That counts the runs of the search, so it may be too high."
         lines.append(f"It appeared in {runs}{episodes}.{source}")

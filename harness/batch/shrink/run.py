@@ -92,7 +92,7 @@ def shrink(
     check_possible(config, executor)
     RunFolder(to).write(".write-test", "").unlink()  # now, and not after ten minutes
     within = f"{round(60 * minutes, 1):g} s" if minutes < 2 else f"{round(minutes, 1):g} min"
-    log(f"shrinking: {failure.goal.identity}, after {failure.case}" + f". Time: {within}" * bool(minutes))
+    log(f"shrinking: {failure.goal.identity}, after {failure.case}" + (f". Time: {within}" if minutes else ""))
     is_stopped = False
     with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
         trials = PoolTrials(pool, executor, Path(scratch.path), failure.goal, budget, log)

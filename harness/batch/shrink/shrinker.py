@@ -131,7 +131,8 @@ class Shrinker:
 
     def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
         for case, more in self._trials.run(cases):
-            self._hit += [case] * bool(more.runs.hits and not self.tally(case).runs.hits)
+            if more.runs.hits and not self.tally(case).runs.hits:
+                self._hit.append(case)
             self._tallies[case.key()] = self.tally(case).plus(more)
             yield more
 
@@ -182,7 +183,7 @@ class Shrinker:
                 if is_sure and (tally.tries.cautious >= HIGH or (is_small(best) and tally.runs.hits == tally.total)):
                     return
                 others = self._possible(stronger(best), turn)
-                if not (batch := [*islice(chain([best] * (not is_sure), others), self._trials.jobs)]):
+                if not (batch := [*islice(chain([] if is_sure else [best], others), self._trials.jobs)]):
                     break
                 self._run_and_choose(batch)
 
@@ -218,7 +219,8 @@ class Shrinker:
     def _note_rate(self) -> None:
         """The wanted rates, of episodes and of runs, never fall, or many small losses would add up."""
         tally = self.tally(best := self.kept[-1])
-        for is_repeated, rate in ((False, tally.runs.cautious), (True, tally.tries.cautious * best.is_repeated)):
+        episode_rate = tally.tries.cautious if best.is_repeated else 0.0
+        for is_repeated, rate in ((False, tally.runs.cautious), (True, episode_rate)):
             self._wanted[is_repeated] = min(WANTED_MAX, max(self._wanted[is_repeated], rate))
 
     def _is_good(self, case: Case) -> bool | None:
