@@ -1,4 +1,4 @@
-"""What the families of single connections share: a relay disturbs the links of some clients until the heal.
+"""The base of the connection faults, in which a TCP relay disturbs the traffic of some clients until the heal.
 
 In a cluster, each node has a link, which all its clients use. Of a library's workers, each has a link of its own.
 """
@@ -29,7 +29,7 @@ class ConnectionParams(TargetParams, frozen=True):
     """The base of these families' parameters: whose links are hit."""
 
     def trouble(self) -> Trouble:
-        """Return what the relays do."""
+        """Return the disturbance that the relays apply."""
         raise NotImplementedError
 
 
@@ -51,7 +51,7 @@ def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
-    """Return whether a test request of `size` bytes met this trouble, or none."""
+    """Return whether the echo of a test request shows the expected disturbance; with None, a healthy link."""
     if trouble is None:
         return echo[:3] == (size, size, "open")
     of_answers = trouble.direction == "answers"
@@ -71,7 +71,7 @@ def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
 
 
 class Disturbance:
-    """Links that have a trouble until the heal. A test request on each of them measures it."""
+    """A fault that disturbs client connections until the heal. A test request on each link verifies it."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: ConnectionParams) -> None:
         self._links = {name: group.relays[name] for name in params.nodes}

@@ -53,11 +53,11 @@ class Family:
         build: returns the fault on running nodes. It gets a Cluster if the family has `needs` or `uses`, and else any
             protocols.NodeGroup.
         effects: all that its faults can do. A fault that does less says so; see protocols.Fault.
-        holds: what a fault takes hold of. Two faults that hold the same thing are never active at once.
+        holds: the resources that a fault uses exclusively. Faults that share one are never active at once.
         cluster_wide: whether a fault holds it on all nodes, and not only on the nodes that it hits.
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
-        tables: those that give a description this capability.
+        tables: the TOML tables that give a described system this capability.
         service_survives: what one of the shared services must promise to survive.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
@@ -94,7 +94,7 @@ class Family:
 
     @property
     def fits_any_node(self) -> bool:
-        """Whether its faults hit some nodes, and need only what every node has."""
+        """Whether its faults have target nodes, and need no special capability of the system or the backend."""
         return issubclass(self.params, TargetParams) and not (self.needs or self.uses or self.may_use)
 
     @property
@@ -123,12 +123,12 @@ class Family:
         return self.needs is HasUpgrades
 
     def given(self, params: Mapping[str, Any]) -> Family:
-        """Return the family of a fault with these checked parameters: it does not hold what their `shares` names."""
+        """Return this family without the exclusive resources that the parameter `shares` lists."""
         shared = params.get("shares")
         return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
 
     def concerns(self, system: System) -> bool:
-        """Return False for a fault of shared services on a system without any. Nobody misses it there."""
+        """Return False if this family acts on shared services, and the system has none."""
         return self.needs is not HasServices or bool(services_of(system))
 
     def why_impossible(self, backend: Backend, system: System) -> str:
@@ -158,7 +158,7 @@ class Family:
         return msgspec.json.decode(msgspec.json.encode(self.choose(random, nodes)), type=dict[str, Any])
 
     def plan_untargeted(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:
-        """Return random parameters without those that say whom a fault hits. If there are none, draw nothing."""
+        """Return random parameters without the target. If there are no others, use no random numbers."""
         own = set(self.params.__struct_fields__).difference(TargetParams.__struct_fields__)
         return {name: value for name, value in self.plan(random, nodes).items() if name in own} if own else {}
 

@@ -32,7 +32,7 @@ Link = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Burst:
-    """The test packets that one look sends on each link.
+    """The test packets that one measurement sends on each link.
 
     Attributes:
         count: the number of packets.
@@ -59,7 +59,7 @@ class Burst:
 
 @dataclass(slots=True)
 class Tally:
-    """The test packets of one directed link, in all looks so far. Its methods return objections, or nothing."""
+    """The statistics of the test packets on one directed link. Its checks return a list of mismatches."""
 
     sent: int = 0
     arrived: int = 0
@@ -88,7 +88,6 @@ class Tally:
         Random effects may differ from their mean by SIGMAS standard deviations.
 
         Args:
-            effects: on the link.
             burst_ms: how long a burst takes at the link's bandwidth.
         """
         wrong = []
@@ -141,7 +140,6 @@ async def send_bursts(
 
     Args:
         ends: the ends of the links, by name.
-        tallies: by link.
         burst: what to send.
         few: links on which FEW_PACKETS are enough, since they need only be open.
     """
@@ -162,7 +160,7 @@ async def send_bursts(
 
 
 def objections(tallies: Mapping[Link, Tally], judge: Callable[[Link, Tally], list[str]]) -> list[str]:
-    """Return what `judge` objects to, with the name of each link."""
+    """Return the mismatches that `judge` finds, each prefixed with its link."""
     return [
         f"{source} to {name}: {objection}"
         for (source, name), tally in tallies.items()
@@ -180,7 +178,6 @@ async def wait_healed(
 
     Args:
         ends: the ends of the links, by name.
-        links: to measure.
         effects: the effects that have ended. None of them means that the links were cut.
         leftovers: returns an objection for each node that still has firewall rules.
 

@@ -1,4 +1,4 @@
-"""How faults measure their effect: look again and again until a time limit, and ask all nodes at once."""
+"""Helpers that verify faults: polling with a limit, and acting on all nodes concurrently."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from kingslayer.platforms.signals import Signals
 
 LOOKS_MAX: Final = 100
 PAUSE_S: Final = 0.02
-"""The usual limit is 2 s: a fault that has not taken effect by then has failed."""
+"""The polling interval. With LOOKS_MAX, a fault has 2 s to take effect."""
 
 STATE_LOOKS_MAX: Final = 500
-"""A large process on a busy machine may take seconds to stop or to end."""
+"""The polling limit for process states. A large process on a busy machine may take seconds to stop."""
 
 LOGS: Final = "look at these nodes' logs in the run's folder"
 
 
 class NothingToHit(FaultError):
-    """A node did not run before the fault."""
+    """A target node was not running when the fault began."""
 
 
 class FaultLost(FaultError):
@@ -30,10 +30,10 @@ class FaultLost(FaultError):
 
 
 async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, *, looks_max: int = LOOKS_MAX) -> int:
-    """Look until there are no objections.
+    """Poll `look` until it reports no mismatch.
 
     Args:
-        look: measures, and returns objections.
+        look: measures, and returns a message for each mismatch.
         what: the error's message if the objections remain.
         hint: what the user can do then.
         looks_max: the number of looks, PAUSE_S apart.
@@ -57,7 +57,6 @@ async def every(actions: Iterable[Awaitable[object]], what: str) -> None:
     """Run actions at once, and wait for all of them even if some fail.
 
     Args:
-        actions: what to do.
         what: the start of the error's message.
 
     Raises:
@@ -90,7 +89,6 @@ async def wait_states(
     """Wait until the servers have a state, and return the states as evidence.
 
     Args:
-        nodes: by name.
         names: the nodes to wait for.
         wanted: the states that are right.
         what: the error's message otherwise.

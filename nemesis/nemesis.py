@@ -39,13 +39,13 @@ class _Active:
 
 
 class Fallback(Protocol):
-    """Decides what an episode does if the cluster does not tell what its faults depend on."""
+    """Decides how an episode continues if the leader is unknown, or if an awaited event does not occur."""
 
     def leader(self, episode: int) -> str | None:
         """Return the node that takes the place of an unknown leader; None for the first node."""
 
     def does_without(self, when: When) -> bool:
-        """Return whether a fault comes although its moment has not. The last rank is then the moment's node."""
+        """Return whether to inject a fault although its event did not occur. It then targets the last follower."""
 
 
 class Nemesis:
@@ -134,12 +134,12 @@ class Nemesis:
         return next((step.start_s for step in schedule.steps if step.fault not in self._over), math.inf)
 
     def followed(self, schedule: Schedule) -> Schedule:
-        """Return a schedule with the parameters that its faults have decided, so that a replay does the same."""
+        """Return the schedule with the parameters that were chosen at injection, so that a replay uses them too."""
         steps = (replace(step, params=step.params | self._decided.get(step.fault, {})) for step in schedule.steps)
         return replace(schedule, steps=tuple(steps))
 
     def is_settled(self) -> bool:
-        """Say whether the cluster has recovered from the faults so far. Without statuses, it always seems so."""
+        """Return whether the cluster has recovered from the faults so far. Without statuses, it always seems so."""
         return self._watcher is None or self._watcher.is_settled()
 
     async def heal_all(self) -> list[Exception]:
@@ -213,7 +213,7 @@ class Nemesis:
         return {"kind": each.name} | params | found | resolved | measured
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
-        """Return the node of each rank in an episode. Its first call looks up the leader."""
+        """Map an episode's ranks to nodes, with n1 for the leader. The leader is looked up once per episode."""
         if not episode:
             return {}
         async with self._ranking:

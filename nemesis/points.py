@@ -1,6 +1,6 @@
-"""Faults at a point: a thread of a server is held at one place of its work, and then the fault strikes.
+"""Failpoints: a server's thread is held at a system call or a function, and then the fault strikes.
 
-A *site* is such a place: a system call on a file, or a function. A *point* is one visit to a site. The seed cannot plan
+A *site* is a system call on a file, or a function. A *point* is one visit to a site. The seed cannot plan
 sites, because only the running server shows them. So a fault looks briefly which sites are in steady use, and then
 waits in stages: for a rare site, for the steady site that was hit least often, and for any site. The stored schedule
 gets the site that was hit, so a replay waits for that one.
@@ -45,7 +45,7 @@ from kingslayer.text.short_forms import plain
 
 WHY_NOT_IN_ALL: Final = "it traces the servers, which slows them down; ask for it by name"
 INTERVAL_S: Final = 3.0
-"""A run has many sites to go through, and a fault at a point need not last."""
+"""The default interval between failpoint faults. It is short, because a run has many sites to cover."""
 ANY_SITE: Final = "any"
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
@@ -53,7 +53,7 @@ LOOK_S: Final = 0.3
 RARE_VISITS_MAX: Final = 100
 PERIOD_S_MAX: Final = 10.0
 PERIODS: Final = 2
-"""A crash waits for this many periods of a repeated work."""
+"""How many periods of a recurring activity, such as compaction, a crash waits for its site."""
 OTHERS_S: Final = 0.25
 """When one node is hit, the others have this long to reach their point."""
 DONE_LOOKS: Final = 750
@@ -61,7 +61,7 @@ DONE_LOOKS: Final = 750
 START_LOOKS: Final = 500
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
-"""With their weights in a plan."""
+"""The server activities during which a failpoint can trigger, with their weights in random plans."""
 DEADLY: Final = ("kill", "power", "tear")
 _DONE: Final = {
     "kill": "killed {}",
@@ -73,7 +73,7 @@ _DONE: Final = {
 
 
 class PointParams(TargetParams, frozen=True, kw_only=True):
-    """What the parameters of all faults at points have.
+    """The parameters that all failpoint faults share.
 
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
@@ -107,17 +107,17 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose_hold_ms(random: Random, action: str) -> float:
-    """Choose a hold. Before a crash it is long enough for an answer, and too short for most periodic flushes."""
+    """Choose how long the thread is held. Before a crash: long enough to reply, too short for periodic flushes."""
     return log_uniform(random, 30, 1500, 2) if action == "delay" else log_uniform(random, 5, 60, 2)
 
 
 def choose_during(random: Random, weights: Mapping[During, int]) -> During:
-    """Choose the work in which the point is to be."""
+    """Choose the server activity during which the failpoint triggers."""
     return random.choices(list(weights), list(weights.values()))[0]
 
 
 async def administer(cluster: Cluster, name: str, action: str) -> None:
-    """Ask a server under a fault for an action of the family admin, whatever comes of it."""
+    """Ask a server for an administrative action, and ignore any error."""
     system = cluster.system
     assert isinstance(system, HasAdministration)
     with contextlib.suppress(Exception):  # it may die in the middle of any answer
@@ -146,7 +146,7 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
 
 
 def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
-    """Return what a fault waits for, one after the other.
+    """Return the stages of the wait: rare sites, then the least-hit steady site, then any site.
 
     Args:
         sites: those that it may hit, as far as they are known. Sites that nobody has seen yet are rare.
@@ -165,7 +165,7 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
 
 
 def awaited(sites: Mapping[str, Site], action: str, salt: str) -> str:
-    """Return the site of a repeated work for which a fault waits beyond its time; "" if there is none.
+    """Return a periodically visited site that has had no crash yet, and deserves a longer wait; or "".
 
     Renames and truncations come first: a crash just before them shows what the server has done too early.
     """
@@ -205,11 +205,9 @@ WORDING: Final = Wording(_describe)
 
 
 class AtPoint:
-    """A fault that strikes each of its nodes that reaches a point. Every server must run before.
+    """A fault that strikes each of its nodes that reaches a point. The servers must be running.
 
     Args:
-        cluster: what it acts on.
-        params: of the fault.
         part: returns the points of a node.
         action: see parts.Points.arm.
         nth: see `stages`. With a site in `params`, it holds for that site.
@@ -279,11 +277,11 @@ class AtPoint:
         return [effect for effect, is_so in had.items() if is_so]
 
     def _provokes(self) -> bool:
-        """Say whether the fault does something to the servers even if they reach no point."""
+        """Return whether the fault does something to the servers even if they reach no point."""
         return self._during != "work"
 
     def _must_finish(self, name: str) -> bool:
-        """Say whether a server's work goes on after the wait. A start without a hit does: it may be half-way."""
+        """Return whether the provoked activity must not be cancelled. That is so for a start that was not hit."""
         return self._during == "start" and name not in self.hits
 
     def _may_hit(self, site: str) -> bool:
@@ -343,7 +341,7 @@ class AtPoint:
         return sum(site.visits for sites in found for site in sites.values())
 
     async def _begin_work(self, visits: int) -> None:
-        """Begin the work. A start has begun with its first visit to a site, for which Java may need seconds."""
+        """Provoke the activity in `during`. For a start, wait until the server reaches its first site."""
         if self._provokes():
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
         for _ in range(START_LOOKS if self._during == "start" else 0):

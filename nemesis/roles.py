@@ -29,7 +29,7 @@ from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, Worker, 
 from kingslayer.text.short_forms import plain
 
 SERVER: Final = "server"
-"""The name of the one node with that role."""
+"""The node name of a single server."""
 KILL_SERVER: Final = "kill-server"
 PARTITION_SERVER: Final = "partition-server"
 STOP_WORKER: Final = "stop-worker"
@@ -57,7 +57,7 @@ class Recovers(Protocol):
     """Servers that need time after a fault until they serve again."""
 
     async def recovered(self) -> None:
-        """Wait until they do."""
+        """Wait until the servers serve again."""
 
 
 def on_role(family: Family, role: Role) -> Family:
@@ -117,7 +117,7 @@ class _UntilRecovered:
 
 
 def _point(random: Random, params: dict[str, Any]) -> Point:
-    """Choose a point. Most calls send few requests, and most can go wrong in a call that gets something."""
+    """Choose a breakpoint, with a bias towards early requests and towards calls that acquire something."""
     request = 0 if random.random() < 0.15 else 2 + int(random.expovariate(0.8))
     return Point("take" if random.random() < 0.7 else "give", request, params)
 
@@ -152,7 +152,7 @@ def _describe(fault: FaultWindow) -> str:
 
 
 def _no_site(point: Point) -> dict[str, Any]:
-    """Return what a fault has decided if it could have chosen a site, and hit none."""
+    """Return the parameters that record that a fault with the site RAREST hit no site."""
     return {"site": ""} if point.site == RAREST else {}
 
 
@@ -200,7 +200,7 @@ class _OnWorker:
         return await self._hit[1].verify()
 
     async def heal(self) -> dict[str, Any]:
-        """End the fault. A pause goes on until it has had its length, and others have what the worker had."""
+        """End the fault. A pause lasts at least `pause_s`, and until another worker has taken over."""
         if self._hit is None:
             return {}
         await asyncio.sleep(self._until_s - asyncio.get_running_loop().time())

@@ -13,7 +13,7 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.text.short_forms import cut, plain
 
 _COMMON: Final = frozenset({"evidence", "logs", "moment", "nodes", "note", "order", "otherwise", "shape", "target"})
-"""Parameters that have words of their own here, or that only say how the others came about."""
+"""The parameters that `listing` does not print as "name value"."""
 
 _SHAPES: Final = {
     "halves": "into halves",
@@ -37,7 +37,6 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
     """Return whom a fault hit, and its other parameters: `of the leader: n2, trouble full`.
 
     Args:
-        fault: to describe.
         more: phrases that follow the parameters.
         but: parameters to leave out.
         where: stands in place of the nodes.

@@ -1,4 +1,4 @@
-"""What the faults between nodes and their shared services have in common.
+"""Helpers for the faults between nodes and their shared services.
 
 A replica may exit when it loses its database, and expect a supervisor to start it again. These faults do that.
 """
@@ -24,7 +24,7 @@ def addresses(cluster: Cluster) -> list[str]:
 
 
 async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
-    """Start the servers that have ended, until none ends any more. Return evidence as `restart_dead` does.
+    """Restart dead servers until they stay up, at most STARTS_MAX times. Return evidence as `restart_dead` does.
 
     A new server has not met the fault, so the size of its log ends the excuse for panics.
     """
@@ -39,7 +39,7 @@ async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
 
 
 async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str, int]]:
-    """Return what the part `queries` has counted, by node."""
+    """Return the counters of intercepted queries, by node."""
     return {name: dict(await cluster.nodes[name].queries.counts()) for name in names}
 
 

@@ -1,6 +1,6 @@
-"""The places in a library's code at which a fault can hit a worker, and which of them have had one.
+"""Tracks the locations in a library's code at which a fault can hit a worker, and which of them were hit.
 
-A *site* is a method and a place between two of its requests, such as "claim at queue.py:15". As for the crash points
+A *site* is a method and a location between two of its requests, such as "claim at queue.py:15". As for the crash points
 of servers, only the running code shows its sites, and `points.stages` chooses among them.
 """
 
@@ -14,27 +14,27 @@ from kingslayer.api.parts import Site
 from kingslayer.nemesis.points import RARE_VISITS_MAX, stages
 
 END: Final = "the end of the call"
-"""The place of a worker that has got something, and has not told anybody yet."""
+"""The location after a call has succeeded, but before its result is reported."""
 AWAIT: Final = "the await in "
-"""How the places begin at which an async call waits. All others are just before a request."""
+"""The prefix of locations at which an async call is suspended. Other locations are just before a request."""
 BEFORE_HANDOVER: Final = ", just before a handover"
 AFTER_HANDOVER: Final = ", just after a handover"
-"""How those places end at which the wait meets another worker's release, or its submission of a task."""
+"""The suffixes of locations at which an await coincides with another worker's release or submission."""
 
 MISSES_MAX: Final = 2
-"""No fault waits for a site any more after this many waits in vain, unless one has hit it."""
+"""A site that was never hit is given up after this many unsuccessful waits."""
 STEADY_SHARE: Final = 0.25
 """A site is in steady use if it has at least this many visits for each successful call of its method."""
 
 
 class Aim(NamedTuple):
-    """Where one call stops. With the defaults it does not, and only tells which places it passes.
+    """The breakpoint condition of one call. By default the call never stops, and only reports its locations.
 
     Attributes:
         request: before its request of this number. In an async call, each wait ends a request.
-        location: at this place.
-        but: at any place but these, and not at its end.
-        waits: whether `but` is about the places at which it waits, and not about those before its requests.
+        location: at this location.
+        but: at any location except these and END.
+        waits: whether `but` selects among the awaits, instead of the locations before requests.
     """
 
     request: int = 0
@@ -43,14 +43,14 @@ class Aim(NamedTuple):
     waits: bool = False
 
     def includes(self, location: str) -> bool:
-        """Return whether the call stops at a place."""
+        """Return whether the call stops at a location."""
         if location == END or self.but is None:
             return location == self.location or (location == END and self.request > 0)
         return location not in self.but and location.startswith(AWAIT) == self.waits
 
 
 def is_handover(location: str) -> bool:
-    """Return whether a call gets to a place only if it has to wait for another worker."""
+    """Return whether a call reaches a location only if it has to wait for another worker."""
     return location.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
 
 
@@ -60,13 +60,13 @@ def site_of(method: str, location: str) -> str:
 
 
 def parts_of(site: str) -> tuple[str, str]:
-    """Return the method and the place of a site."""
+    """Split a site into its method and its location."""
     method, _, location = site.partition(" at ")
     return method, location
 
 
 class Choice(NamedTuple):
-    """What a fault waits for, one after the other.
+    """The sites that a fault waits for: first the rare ones, then a steady one.
 
     Attributes:
         rare: the rare sites that are due. The fault waits for any site but `others`.
@@ -80,7 +80,7 @@ class Choice(NamedTuple):
 
 
 class Sites:
-    """The sites of one run."""
+    """Counts the visits, hits and misses of each site during one run."""
 
     def __init__(self) -> None:
         self._visits, self._successes = Counter[str](), Counter[str]()
@@ -89,7 +89,7 @@ class Sites:
         self._misses = Counter[str]()
 
     def passed(self, method: str, locations: Iterable[str], has_succeeded: bool) -> None:
-        """Note the places of one call."""
+        """Count a visit to each code location that one call has passed."""
         self._visits.update({site_of(method, location) for location in locations})
         self._successes[method] += has_succeeded
 
@@ -126,7 +126,7 @@ class Sites:
         return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
 
     def _usable(self, cancels: bool) -> list[str]:
-        """A call is cancelled where it waits. Other faults come there only if its method shows no two requests."""
+        """Return the sites for a fault. Cancellations use awaits; other faults prefer locations between requests."""
         locations = {name: parts_of(name) for name in self._visits}
         if cancels:
             return [name for name, (_, location) in locations.items() if location.startswith(AWAIT)]

@@ -2,7 +2,7 @@
 
 A signal at a random time would nearly always come between two calls, where little can go wrong. So a fault sets a
 breakpoint inside a call, and hits the first worker that gets there. A call that is refused sends fewer requests than
-one that succeeds, so a late breakpoint selects the winner of a race. sites.py chooses among the places in a library.
+one that succeeds, so a late breakpoint selects the winner of a race. sites.py chooses among the sites in a library.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from kingslayer.nemesis.sites import END, Aim, Sites, parts_of, site_of
 from kingslayer.nemesis.targets import Params
 
 Side = Literal["take", "give"]
-"""The calls that get something, such as acquire, and all others, such as release."""
+"""The kind of a call: "take" for calls such as acquire, and "give" for all others, such as release."""
 
 RAREST: Final = "rarest"
-"""The site of a fault that chooses its own."""
+"""A value of `site` that lets the fault choose the site at run time, rare ones first."""
 
 REACH_MIN_S: Final = 0.25
 
@@ -143,7 +143,7 @@ class WorkerGroup(Generic[W]):
     _misses: int = 0
 
     async def leader(self) -> str | None:
-        """Return the worker that got something last."""
+        """Return the worker that most recently got a lock, a task or the leadership."""
         return self.holder()
 
     async def restart(self, name: str) -> None:
@@ -151,7 +151,7 @@ class WorkerGroup(Generic[W]):
         await self.nodes[name].heal()
 
     async def outlast(self, is_lost: Callable[[], bool]) -> None:
-        """Wait until a worker that is cut off has lost what it had. Each wait in vain halves the next one."""
+        """Wait until another worker has taken over from an isolated one. Each timeout halves the next wait."""
         loop = asyncio.get_running_loop()
         if is_lost() or not self.loss_s:
             return
@@ -166,7 +166,7 @@ class WorkerGroup(Generic[W]):
     async def catch_at_site(
         self, point: Point, action: str, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
     ) -> dict[str, Any]:
-        """Do `catch` for the site of a point. If it chooses, wait for a rare site, and then for a steady one."""
+        """Call `catch` at the point's site. For RAREST, try the rare sites first, and then a steady one."""
         stages: list[tuple[Breakpoint, tuple[str, ...]]]
         if point.site != RAREST:
             stop = Breakpoint(point, cancels, point.site, is_rare=not self.sites.is_steady(point.site))

@@ -1,1 +1,1 @@
-"""Many runs: the pool that does them, and the commands that choose them."""
+"""Batches of runs: the pool that executes them, and the commands that choose them."""

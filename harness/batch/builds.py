@@ -33,7 +33,7 @@ CODE: Final = (
     ".beam",
     ".so",
 )
-"""A program may load such files from its folder, without any description naming them."""
+"""Suffixes of code files. A program may load them from its folder, although no description names them."""
 FILES_MAX: Final = 20_000
 _WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)

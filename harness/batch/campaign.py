@@ -1,4 +1,4 @@
-"""The grid of a campaign or a night: its rows, and the table and the page with their results."""
+"""The grid of a campaign or a night: plans its rows, and renders their results as a table and as HTML."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ def plan(
 
     Args:
         systems: as on the command line, such as "etcd:3.5.1".
-        chosen: names of workloads. None means every workload that the system supports.
+        chosen: names of workloads. If empty, every workload that the system supports.
         nemeses: the families of faults of each combination.
-        values: of all other options, by key.
+        values: all other options, by key.
 
     Raises:
         UsageError: a name is unknown.
@@ -89,7 +89,7 @@ def check(config: RunConfig) -> None:
     """Check that a row is possible, before the first run starts.
 
     Raises:
-        UsageError: it is not.
+        UsageError: the row is not possible.
         ClusterError: no backend works.
     """
     try:
@@ -100,7 +100,7 @@ def check(config: RunConfig) -> None:
 
 
 def by_row(outcomes: Sequence[Outcome]) -> dict[tuple[str, str, str], list[Outcome]]:
-    """Return the outcomes by their combinations, in the order of the runs."""
+    """Group outcomes by system, workload and faults, in the order of the runs."""
     groups: dict[tuple[str, str, str], list[Outcome]] = {}
     for outcome in outcomes:
         groups.setdefault(outcome.combination, []).append(outcome)
@@ -185,7 +185,7 @@ def _listed(counts: Mapping[str, int]) -> str:
 
 
 def with_obtainable_versions(configs: Sequence[RunConfig]) -> list[RunConfig]:
-    """Name the version that replaces a default which cannot be downloaded. No run may choose one in silence."""
+    """Pin a fallback version for each system whose default version cannot be downloaded."""
     replaced = {}
     for name, config in {each.system: each for each in configs if not each.version}.items():
         with suppress(UsageError):  # the first run reports it, with its command

@@ -28,7 +28,7 @@ COMMAND: Final = (sys.executable, "-P", "-c", "from kingslayer.harness.cli.main 
 
 
 def ending_with_us() -> Callable[[], None]:
-    """Return the `preexec_fn` of a run that must end early when this thread ends, also by `kill -9`."""
+    """Return a `preexec_fn` that makes the child receive SIGTERM when this thread dies, even by `kill -9`."""
     return partial(die_with, os.getpid(), signal.SIGTERM)
 
 
@@ -55,7 +55,6 @@ class Child:
     """The process of one run. It has a session of its own, so only the pool sends it signals.
 
     Args:
-        config: of the run.
         store: keeps the run; None keeps nothing.
         shows_progress: the process writes to this process's stderr.
     """
@@ -81,7 +80,7 @@ class Child:
         """Wait for the end of the run, and return its outcome.
 
         Raises:
-            TimeoutError: the run goes on.
+            TimeoutError: the run is still active.
         """
         try:
             output, errors = self.process.communicate(timeout=timeout_s)
@@ -98,6 +97,6 @@ class Child:
         )
 
     def close(self) -> None:
-        """Kill the process if it still runs, and remove a store that nobody wants."""
+        """Kill the process if it is still running, and remove its temporary store."""
         with self._files, self.process:
             self.process.kill()

@@ -1,4 +1,4 @@
-"""Does the runs of a pool on the workers of a dask scheduler."""
+"""An executor that sends runs to the workers of a dask scheduler."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _RESUME: Final = "the finished runs are stored; run the same command again to re
 
 
 class DaskExecutor:
-    """Implements pool.Executor. Each thread of a worker does one run at a time. Others repeat those of a dead worker.
+    """Implements pool.Executor with one run per dask thread. If a worker dies, dask repeats its runs.
 
     Raises:
         UsageError: dask is not installed, or the address is malformed.
@@ -84,7 +84,7 @@ class DaskExecutor:
         return self._slots
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Do a run on a worker, and put its files into the store. After `stop`, nobody waits for the run."""
+        """Execute a run on a worker, and put its files into the store. After `stop`, nobody waits for the run."""
         names = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
         faults = b"".join(Path(name).read_bytes() for name in names)
         with self._asking():
@@ -110,7 +110,7 @@ class DaskExecutor:
 
 
 def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes]]:
-    """Do a run on a worker. Return its outcome as JSON, and its compressed files by their names.
+    """Execute a run on a worker. Return its outcome as JSON, and its compressed files by their names.
 
     Args:
         encoded: its configuration as JSON.
@@ -132,7 +132,7 @@ def _run_and_pack(encoded: bytes, faults: bytes) -> tuple[bytes, dict[str, bytes
 
 
 def _restore_names(folder: RunFolder, given: RunConfig) -> None:
-    """Let a stored run name the user's file of faults, and not the worker's copy, which is about to be removed."""
+    """Rewrite a stored run so that it names the user's schedule file, not the worker's temporary copy."""
     if (record := folder.record()) and (summary := folder.summary()):
         config = kind_of(given).respelled(replace(record.config, schedule=given.schedule, nemesis=given.nemesis))
         folder.write_json(RUN, replace(record, config=config))

@@ -1,4 +1,4 @@
-"""The one loop above the pool. Nights, campaigns, hunts, `--seeds` and `--test-count` only give it their runs."""
+"""The loop that feeds runs to the pool. Nights, campaigns, hunts, `--seeds` and `--test-count` all use it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kingslayer.harness.batch.pool import Pool
 from kingslayer.options.config import RunConfig
 
 GIVE_UP_AFTER: Final = 8
-"""If this many runs are errors before any other verdict, the cause is not in what varies between them."""
+"""A search gives up if its first runs, this many, all end with an error."""
 
 
 class GaveUp(ClusterError):
@@ -34,19 +34,18 @@ def drive(
     accept: Callable[[Outcome], Outcome | None] = lambda outcome: outcome,
     is_search: bool = False,
 ) -> Generator[Outcome]:
-    """Do runs, and yield their outcomes.
+    """Execute runs, and yield their outcomes.
 
     Args:
-        pool: does them.
-        configs: of the runs. There may be no end to them.
+        configs: the runs to execute; may be infinite.
         journal: gets each outcome as soon as it is there. A run that a signal has cut short does not count, unless it
             has found an anomaly, so it is repeated when the batch resumes. Without a journal, outcomes come in order.
         until_s: no run begins after this value of `time.monotonic`.
-        accept: returns an outcome as it is to be kept; None drops it.
+        accept: may change an outcome before it is recorded, or return None to drop it.
         is_search: the runs are variations of one test, so they end if the first ones are all errors.
 
     Raises:
-        GaveUp: they were.
+        GaveUp: the first GIVE_UP_AFTER runs of a search were all errors.
         ClusterError: the executor cannot be reached.
     """
     count = errors = 0

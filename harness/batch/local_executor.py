@@ -1,4 +1,4 @@
-"""Does the runs of a pool on this machine: in warm processes where that is possible, else each in a child."""
+"""An executor for this machine. It reuses warm processes where possible, and otherwise starts a child per run."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
 OUTER_FACTOR: Final = 10
-"""A run may take OUTER_S, for downloads, the boot and the check, and this many times its time limit."""
+"""The hard timeout of a run is OUTER_S, for downloads, boot and check, plus this many times its time limit."""
 EXACT_FACTOR: Final = 100
 """An exact run may take this many times its time limit, which is virtual."""
 GRACE_S: Final = 60.0
 """How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
 IDLE_MAX: Final = 4
-"""This many clusters may wait for a run that fits their machines."""
+"""The maximum number of idle clusters that are kept for reuse."""
 
 
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
-    """Return how many of these runs to do at a time: those in virtual time use all CPUs, others must not compete."""
+    """Return the default number of concurrent runs: one per CPU in virtual time, and otherwise 1."""
     try:
         configs = list(configs)
         if configs and all(config.exact for config in configs):
@@ -72,7 +72,7 @@ class LocalExecutor:
         return self._jobs() if callable(self._jobs) else self._jobs
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Do a run within its outer time limit."""
+        """Execute a run within its outer time limit."""
         if self.is_stopped:
             return None
         if (launch := kind_of(config).launch(config)) == "test":
@@ -91,7 +91,7 @@ class LocalExecutor:
         return outcome
 
     def _warm(self, machines: Machines | None) -> Warm:
-        """Return an idle process with these machines. If none has them, one that has waited long replaces its own."""
+        """Return an idle process with these machines, or a new one. At IDLE_MAX, the oldest idle one is reused."""
         with self._choosing:
             fitting = [each for each in self._idle if each.machines == machines]
             if not fitting and len(self._idle) < IDLE_MAX:
@@ -118,7 +118,7 @@ class LocalExecutor:
         """Wait for a run. After `stop`, a run that does not react is an error.
 
         Raises:
-            TimeoutError: the run goes on at `end_s`.
+            TimeoutError: the run is still active at `end_s`.
         """
         while not self.is_stopped:
             try:

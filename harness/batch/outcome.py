@@ -1,4 +1,4 @@
-"""How one of many runs ended."""
+"""The outcome of one run in a batch."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ class Outcome(msgspec.Struct, frozen=True):
 
     Attributes:
         variant: tells rows apart that differ only in other settings than system, workload and faults.
-        faults: the name of its row's faults, if the row is not for exactly these families.
-        processor_s: the time of its process and of all below that. Servers in containers and on hosts are not there.
+        faults: overrides the name of the faults in its row, such as the main family in a hunt.
+        processor_s: the CPU time of its process tree, without servers in containers or on other hosts.
         is_refused: the run is not possible as configured. The error of the summary says why.
         others: if a test did several runs, `summary` is the worst. These have an anomaly or a crashed checker, too.
     """
@@ -42,7 +42,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return cls(config, Summary.of_problem(Problem(Cause.HARNESS_FAILED, error), config.seed))
 
     def stored(self, files: Mapping[str, bytes], store: Path) -> Outcome:
-        """Put the files of a run that was done elsewhere into a store, and return its outcome with the new place."""
+        """Write the files of a remote run into a store, and return the outcome with its new folder."""
         folder = RunFolder.create(store, Path(self.summary.store or "").parent.name or self.config.name())
         for name, data in files.items():
             folder.write(name, data)
@@ -51,7 +51,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return replace(self, summary=summary)
 
     def require_possible(self) -> Outcome:
-        """Return this outcome.
+        """Return this outcome, unless the run was refused.
 
         Raises:
             UsageError: the run was refused.
@@ -62,7 +62,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
     @property
     def combination(self) -> tuple[str, str, str]:
-        """See `combination`."""
+        """The run's row in the grid: its system, workload and faults."""
         system, workload, faults = combination(self.config, self.variant)
         return system, workload, self.faults or faults
 

@@ -16,7 +16,7 @@ from kingslayer.platforms.needs import require_posix
 
 
 class ExecutorConfig(NamedTuple):
-    """This machine with this many `jobs` at a time; or, with the address of a `scheduler`, its workers."""
+    """Where runs execute: on this machine, `jobs` at a time, or on the workers of a dask `scheduler`."""
 
     jobs: int
     scheduler: str = ""
@@ -42,7 +42,7 @@ class ExecutorConfig(NamedTuple):
 
     @contextmanager
     def checking(self) -> Iterator[None]:
-        """Surround a check of runs on this machine. With a scheduler, only its workers need a backend.
+        """Wrap a local check of a run. With a scheduler, ignore ClusterError: only the workers need a backend.
 
         Raises:
             UsageError: this operating system has no pool, so nothing should be prepared for one.

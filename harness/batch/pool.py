@@ -1,4 +1,4 @@
-"""The one pool of runs. driver.py and `shrink` say which runs it does."""
+"""The pool that executes runs concurrently, for driver.py and `shrink`."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ class Executor(Protocol):
         """Return how many runs it can do at a time now."""
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Do a run, and return its outcome; None if `stop` kept it from having one. Many threads call this."""
+        """Execute a run, and return its outcome; None if `stop` kept it from having one. Many threads call this."""
 
     def stop(self, number: int = signal.SIGINT) -> None:
         """End the runs early, as this signal would, and begin no more."""
 
     def close(self) -> None:
-        """Remove what is left. No run is going on."""
+        """Release all resources. The caller ensures that no run is active."""
 
 
 class Pool:
@@ -74,14 +74,14 @@ class Pool:
 
     @property
     def is_stopped(self) -> bool:
-        """A signal has come."""
+        """Whether a signal has stopped the pool."""
         return self._executor.is_stopped
 
     def as_completed(self, configs: Iterable[RunConfig], until_s: float = math.inf) -> Iterator[Outcome]:
-        """Do runs, and yield each outcome when it is there.
+        """Execute runs, and yield each outcome as soon as its run ends.
 
         Args:
-            configs: of the runs. There may be no end to them.
+            configs: the runs to execute; may be infinite.
             until_s: no run begins after this value of `time.monotonic`.
 
         Raises:
@@ -90,7 +90,7 @@ class Pool:
         return (outcome for _, outcome in self._numbered(configs, until_s))
 
     def in_order(self, configs: Iterable[RunConfig], until_s: float = math.inf) -> Generator[Outcome]:
-        """Do runs, and yield their outcomes in the order of `configs`. After a signal, some are missing."""
+        """Execute runs, and yield their outcomes in the order of `configs`. After a signal, some are missing."""
         early: dict[int, Outcome] = {}
         due = 0
         for number, outcome in self._numbered(configs, until_s):

@@ -1,4 +1,4 @@
-"""A run of a library as a process of its own: the user's test or script, started again with a variation."""
+"""Repeats the run of a library, by starting the user's test or script in a subprocess with other settings."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Rerun:
         """Wait for the end of the process, and return the outcome of its worst run.
 
         Raises:
-            TimeoutError: it goes on.
+            TimeoutError: the run is still active.
         """
         try:
             code = self.process.wait(timeout_s)
@@ -72,7 +72,7 @@ class Rerun:
         return sorted(Path(self._scratch).glob(f"*/*/{VERDICT}"), key=lambda path: path.parent.name, reverse=True)
 
     def _kept(self, outcome: Outcome, run: Path) -> Outcome:
-        """Move the run into the store, if there is one. A valid check has written no report."""
+        """Copy a run into the store, if there is one, and write its report if that is missing."""
         if self._store is None:
             return outcome
         outcome = outcome.stored(files_of(run), self._store)

@@ -9,15 +9,14 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 _REMOVER: Final = ("/bin/sh", "-c", 'read -r _; rm -rf -- "$0"; sleep "$1"; rm -rf -- "$0"')
-"""Waits for the end of its input. A supervisor would not wait for a run that still heals and writes its files."""
+"""A command that removes the folder when its stdin closes, that is, when all users of the folder have exited."""
 
 
 class Scratch(NamedTuple):
     """A temporary folder.
 
     Attributes:
-        path: of the folder.
-        holds: the `pass_fds` of a process that writes there. If this process is killed, the folder outlives that one.
+        holds: file descriptors for `pass_fds`. After `kill -9`, the folder stays until those children exit.
     """
 
     path: str

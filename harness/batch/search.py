@@ -37,10 +37,9 @@ def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Re
 def search_within(
     config: RunConfig, seeds: int, seconds: float, store: Path, observer: Observer
 ) -> tuple[Result | None, int]:
-    """Do runs with the seeds from `config.seed` on, until one is invalid.
+    """Execute runs with the seeds from `config.seed` on, until one is invalid.
 
     Args:
-        config: of the runs.
         seeds: how many runs there are at most.
         seconds: no run begins after this time.
         store: keeps the run that is returned.
@@ -76,10 +75,10 @@ def search_within(
 
 
 def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
-    """Do runs in virtual time, on all processors. Yield their results in order, and store nothing.
+    """Execute runs in virtual time, on all processors. Yield their results in order, and store nothing.
 
     Raises:
-        KeyboardInterrupt: a signal came.
+        KeyboardInterrupt: it was interrupted.
     """
     with Pool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
         yield from (outcome.summary for outcome in drive(pool, configs) if not pool.is_stopped)
@@ -93,7 +92,7 @@ def _worst(
     """Return the first invalid run, or else the first one that is not valid. `found` counts the verdicts.
 
     Raises:
-        KeyboardInterrupt: a signal came.
+        KeyboardInterrupt: it was interrupted.
     """
     configs = (replace(first, seed=first.seed + number) for number in range(seeds))
     undecided, log_every = None, 1 if first.exact else TELL_EVERY

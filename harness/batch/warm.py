@@ -46,7 +46,7 @@ def machines_for(config: RunConfig) -> Machines | None:
 
 
 class Warm:
-    """The handle of such a process. The process finds the modules that this one finds, such as a user's system.
+    """A handle to a reusable worker process. It inherits `sys.path`, so it can import a user's system.
 
     It ends with the thread that made it, also after `kill -9`.
 
@@ -81,7 +81,7 @@ class Warm:
         """Wait for the end of the run, and return its outcome.
 
         Raises:
-            TimeoutError: the run goes on.
+            TimeoutError: the run is still active.
         """
         if not self._connection.poll(timeout_s):
             raise TimeoutError
@@ -101,7 +101,7 @@ class Warm:
 
 
 def serve(descriptor: int, parent_pid: int) -> None:
-    """In the process: do runs for as long as somebody asks for them."""
+    """The main loop of the worker process: execute runs until the parent closes the connection."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
     runs = _Runs()
 
@@ -129,7 +129,7 @@ def serve(descriptor: int, parent_pid: int) -> None:
 
 
 class _Runs:
-    """What the runs of the process share: a folder for the files that nobody wants, and the cluster of real runs."""
+    """The state that the runs of one process share: a temporary store, and the standing cluster."""
 
     def __init__(self) -> None:
         self._scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")

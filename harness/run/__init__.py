@@ -1,1 +1,1 @@
-"""The one run: it drives workers against a subject, records the history, judges it and stores it."""
+"""A single run: drives clients against a subject, then records, judges and stores the history."""

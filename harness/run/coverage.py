@@ -55,7 +55,7 @@ def _met(
     healing: Iterable[tuple[int, int]],
     leaderless: Iterable[int],
 ) -> Coverage:
-    """Return what one fault met, each count being 0 or 1."""
+    """Return the coverage of a single fault: 1 for each cluster state in which it was injected."""
     at_ns = fault.inject_ns
     view = _fresh({status.node: status for status in reported if status.end_ns <= at_ns}, at_ns)
     leads = _leaders(view)

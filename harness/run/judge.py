@@ -37,7 +37,7 @@ SLOW_S: Final = 10.0
 """A check that takes longer should run on compiled kernels."""
 
 CRASH_LOG: Final = "KINGSLAYER_CRASH_LOG"
-"""The variable with a file that gets a line for each crash of a checker. An anomaly or a long search would hide it."""
+"""An environment variable that names a file, to which each crash of a checker is appended."""
 
 COMPILE: Final = (
     "Compiled kernels are up to 50 times faster: install a C compiler, then install kingslayer again "
@@ -46,7 +46,7 @@ COMPILE: Final = (
 
 
 class Criteria(NamedTuple):
-    """What the history of a run is judged by. `judge` describes `stats` and `remarks`."""
+    """The checkers and thresholds for a run's history. See `judge` for `stats` and `remarks`."""
 
     checkers: Callable[[], Sequence[Checker]]
     stats: Stats | None = None
@@ -75,7 +75,6 @@ def judge(
 
     Args:
         history: of a run, or from a file.
-        checkers: that decide on it.
         errors: other reasons why the run cannot be judged.
         remarks: what a reader of the verdict should know.
         interrupted: a signal has ended the run early.
@@ -83,7 +82,6 @@ def judge(
         min_ok: how many operations of a run must succeed.
         stats: decides whether enough operations of a run succeeded, in place of `min_ok`.
         parse_s: how long it took to read the history, in seconds.
-        seed, store: of the run.
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
     """
     end, start = _end(history), time.perf_counter()
@@ -128,7 +126,7 @@ def judge(
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
-    """Return a count of operations by its name. A history of servers' logs has no clients, so its statuses count."""
+    """Return the evidence of a check: `count` under `name`, or the number of statuses if there were no clients."""
     if len(history.columns):
         return {name: count}
     return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
@@ -170,7 +168,7 @@ def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
 def _check_all(
     checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None
 ) -> tuple[Verdict, bool]:
-    """Return the verdict of all checkers together, and whether they finished before a signal came."""
+    """Return the verdict of all checkers together, and whether they finished before it was interrupted."""
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
@@ -214,7 +212,7 @@ def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
 
 
 def _problems(history: History, end: Op | None, errors: Sequence[Problem | str]) -> list[Problem]:
-    """Return why the history of a run cannot be judged. One of `errors` may also be the last event's."""
+    """Return the reasons why a run cannot be judged, without duplicates."""
     given = (each if isinstance(each, Problem) else Problem(Cause.ENVIRONMENT_FAILED, each) for each in errors)
     failures = {each.message: each for each in (*_failure(end), *given)}.values()
     messages = (
@@ -228,7 +226,7 @@ def _problems(history: History, end: Op | None, errors: Sequence[Problem | str])
 
 
 def _notes(history: History, end: Op | None) -> list[str]:
-    """Return what else a reader of the verdict should know of the run."""
+    """Return remarks for the verdict about stalls, exceptions, and missed or unhealed faults."""
     cut_off = [] if _is_whole(end) else _cut_off(history)
     return [
         *stall_remarks(history),
@@ -289,7 +287,7 @@ def _all_missed(history: History) -> list[Problem]:
 
 
 def stall_remarks(history: History) -> list[str]:
-    """Return a remark if a machine stalled: time limits then say less."""
+    """Return a remark about the longest stall of the harness or a node, if there was one."""
     found = stalls(history)
     if not found:
         return []
@@ -325,7 +323,7 @@ def exception_remarks(history: History) -> list[str]:
 
 
 def _without_status(history: History) -> list[str]:
-    """Return an error if a mistake in `status` hid to the end whom some nodes took for the leader."""
+    """Return an error if the user's `status` raised, and the last status of some node is therefore unknown."""
     events = history.non_client_events
     mistakes = [raised.error for raised in exceptions(history) if raised.during == STATUS]
     if not mistakes or not any((op.process, op.f, op.type) == (RUN, FINAL, "ok") for op in events):
@@ -363,7 +361,7 @@ def _growth(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected, or did its work without reaching its point."""
+    """Return a remark for each planned fault that was not injected, or whose failpoint was not reached."""
     pointless = [each for each in history.faults if each.params.get("hits") == {}]
     missed = [f"fault {each.fault} ({each.kind}) was not injected: {each.why}" for each in history.missed]
     harmless = [f"fault {each.fault} ({each.kind}) did not strike: {each.params.get('note')}" for each in pointless]
@@ -371,7 +369,7 @@ def missed_remarks(history: History) -> list[str]:
 
 
 def _first_of(remarks: list[str], what: str) -> list[str]:
-    """A run with many faults misses many, and a line for each would bury its findings."""
+    """Keep the first remark and count the rest, if there are more than two."""
     return remarks if len(remarks) <= 2 else [f"{remarks[0]}; {len(remarks) - 1} more faults {what}"]
 
 

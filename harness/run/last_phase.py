@@ -1,4 +1,4 @@
-"""The last phase of a run lasts while clients make progress, and takes the load off before a call counts as stuck."""
+"""The final phase of a run. It lasts while clients make progress, and retries a failing call without other load."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from kingslayer.history.op import Call, EventType, freeze
 
 POLL_NS: Final = SECOND_NS // 20
 BACKLOG_S: Final = 20.0
-"""The timeout of a worker's first try alone. The server may still work on requests whose clients have given up."""
+"""The timeout of the first retry without other load. The server may still have a backlog of abandoned requests."""
 PROGRESS_MAX_NS: Final = 300 * SECOND_NS
 """New keys extend the phase for at most this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class LastPhase(Generator):
-    """The calls of `inner` for `usual_ns`. A worker goes on while its route is undecided, for up to `longest_ns`.
+    """Runs `inner` for `usual_ns`, or up to `longest_ns` for a worker that is still retrying a failed call.
 
     Both times count from the last success on a new key, so a slow cluster has all its keys read. A worker whose call
     is overdue tries it alone: the other workers wait until it has succeeded, or has failed on every node.

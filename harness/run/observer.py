@@ -17,7 +17,7 @@ PROGRESS_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a run is.
+    """A snapshot of a run's progress.
 
     Attributes:
         seconds: since the clients started.
@@ -36,16 +36,16 @@ class Observer(Protocol):
     """Receives the progress of a run, to show it."""
 
     def phase(self, text: str) -> None:
-        """Receive what begins now."""
+        """Receive the description of a phase that has just begun."""
 
     def progress(self, progress: Progress) -> None:
-        """Receive how far the run is, every PROGRESS_S."""
+        """Receive a progress update, every PROGRESS_S."""
 
     def warn(self, text: str) -> None:
         """Receive a problem that does not end the run."""
 
     def verdict(self, result: Result) -> None:
-        """Receive the result as soon as it is known. Report and end of the machines follow."""
+        """Receive the result, before the report is written and the cluster is removed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,19 +59,19 @@ class Result:
 
 
 class Quiet:
-    """An Observer that passes on nothing but warnings, and those only if it gets a function for them."""
+    """An Observer that ignores everything except warnings, which it passes to `warn`."""
 
     def __init__(self, warn: Callable[[str], None] = lambda text: None) -> None:
         self._warn = warn
 
     def phase(self, text: str) -> None:
-        """Ignore what begins now."""
+        """Ignore the phase."""
 
     def progress(self, progress: Progress) -> None:
-        """Ignore how far the run is."""
+        """Ignore the progress update."""
 
     def warn(self, text: str) -> None:
-        """Pass a problem on."""
+        """Forward the warning."""
         self._warn(text)
 
     def verdict(self, result: Result) -> None:

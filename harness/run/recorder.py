@@ -35,7 +35,7 @@ class Recorder:
     Attributes:
         clients: number of the clients' events so far, by type.
         exceptions: the first unexpected exception of each kind, in a sentence.
-        methods: the user's method that does an operation, where it has another name.
+        methods: maps an operation to the user's method that implements it, if their names differ.
 
     Raises:
         ClusterError: the file cannot be created.
@@ -125,7 +125,6 @@ class Recorder:
         Args:
             during: the method or the operation that raised it, such as "write".
             node: that was asked.
-            error: the exception.
         """
         if not is_unexpected(error):
             return
@@ -139,7 +138,7 @@ class Recorder:
         self.record(EXCEPTION, "info", EXCEPTION, node, None, value, error=text)
 
     def mistake(self, error: str) -> None:
-        """Record that events with this `error` come from a mistake in the user's code, if that is not known yet."""
+        """Record, once per message, that events with this `error` come from a bug in the user's code."""
         if error not in self._mistakes:
             self._mistakes.add(error)
             self.record(MISTAKE, "info", MISTAKE, None, None, None, error=error)

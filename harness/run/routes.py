@@ -23,7 +23,7 @@ TROUBLES_MAX: Final = 3
 
 @dataclass(slots=True)
 class Reads:
-    """The plain reads that a node got before the first fault: how many, how many it answered, and the last of those."""
+    """Counts the reads that a node received and answered before the first fault, and keeps the last answered one."""
 
     asked: int = 0
     answered: int = 0
@@ -32,11 +32,11 @@ class Reads:
 
 @dataclass(slots=True)
 class Routes:
-    """What the clients of a run have in common.
+    """The routing state that all clients of a run share.
 
     Attributes:
         nodes: their names.
-        only_leader_serves: a node has said so, or has failed a call for the whole bound.
+        only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: the first fault has begun.
         reads: by node. "Not the leader" is an answer, too.
@@ -74,11 +74,9 @@ class _Failing:
 
 
 class Route:
-    """The node of one worker.
+    """Tracks which node one worker talks to, and moves it to another node after failures.
 
     Args:
-        routes: of the run.
-        number: of the worker.
         clients: how many workers the run has. At least half of them look for the leader.
     """
 
@@ -95,7 +93,7 @@ class Route:
         self._is_resident = number < min(len(self._routes.nodes), clients // 2)
 
     def is_overdue(self, now_ns: int) -> bool:
-        """Return whether a call has failed for the whole bound, and not yet on every node."""
+        """Return whether a call has been failing for `bound_ns`, and has not been tried on every node since."""
         return self.is_undecided(now_ns - (self._routes.bound_ns or 0) + 1)
 
     @property
@@ -114,7 +112,7 @@ class Route:
         return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in self._failing.values())
 
     def succeeded(self, call: Call) -> None:
-        """Note a success."""
+        """Record a successful call, and reset the failure counts."""
         self._routes.note(self.node, call, answered=True)
         if self._routes.on_answer:
             self._routes.on_answer(self.node, call.f, True)
@@ -127,7 +125,6 @@ class Route:
         """Note an operation that did not succeed, and return whether the worker has another node now.
 
         Args:
-            call: the operation.
             began_ns: when it was invoked.
             reason: what the client raised.
             answered: whether the node told what it observed, so that it certainly serves.

@@ -50,7 +50,7 @@ Job = Coroutine[Any, Any, None]
 
 
 class Started(NamedTuple):
-    """A subject that is ready for clients. RunRecord describes the fields but `faults`."""
+    """A subject that is ready for clients. RunRecord describes all fields except `faults`."""
 
     nodes: Mapping[str, str]
     faults: Nemesis | None = None
@@ -64,9 +64,9 @@ class Subject(ABC):
 
     Attributes:
         config: with all defaults filled in.
-        schedule: of the faults. At its end, the subject may add what the faults have decided.
+        schedule: the planned faults. After the run, the subject may add the parameters chosen at injection.
         gates: hold back its faults, if they wait for progress.
-        has_workers: whether it is a library with workers, of which reports then speak in place of nodes.
+        has_workers: whether it is a library. Reports then say "worker" instead of "node".
         test: the name of the test that does the run, for reports.
     """
 
@@ -109,14 +109,14 @@ class Subject(ABC):
 
     @abstractmethod
     def criteria(self, record: RunRecord) -> Criteria:
-        """Return what its history is judged by."""
+        """Return the checkers and thresholds for its history."""
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Return the summary with what only the subject can tell. The verdict stays."""
+        """Return the summary with this subject's own explanations added. The verdict must not change."""
         return summary
 
     async def keep_evidence(self, run: Run) -> None:  # noqa: B027 - not every subject has any
-        """Store what helps to find the cause of an anomaly, and is too large to keep of every run."""
+        """Store large debugging data, such as data folders. Called only for invalid runs."""
 
 
 def paced(config: RunConfig, generator: Generator) -> Generator:
@@ -130,7 +130,6 @@ class Run:
     """One run of a subject.
 
     Args:
-        subject: made for this run.
         store: folder of all runs.
         observer: receives the progress.
         stop: ends the run early. Faults are still healed, and the history is checked and stored.
@@ -153,7 +152,7 @@ class Run:
 
     @cached_property
     def recorder(self) -> Recorder:
-        """Writes the history. The first use is its time 0."""
+        """The recorder of the history. It is created on first use, which defines time 0."""
         return Recorder(self.folder.path / files.HISTORY, self.clock_ns)
 
     @cached_property
@@ -162,7 +161,7 @@ class Run:
         return Random(self.subject.config.seed)  # noqa: S311 - reproducible, not secret
 
     def complete(self, blocked_s: float) -> Result:
-        """Do `execute` on the subject's event loop. A signal stops the run, and so does a block of `blocked_s`."""
+        """Run `execute` on the subject's event loop. Stop on a signal, or if the loop is blocked for `blocked_s`."""
 
         async def guarded() -> Result:
             with (
@@ -207,13 +206,13 @@ class Run:
         return self._record
 
     async def keep_evidence(self, *, is_invalid: bool) -> None:
-        """Let the subject store what it keeps only of an invalid run."""
+        """Let the subject store its debugging data if the run is invalid."""
         if is_invalid:
             with self.stop.on_error():
                 await self.briefly(self.subject.keep_evidence(self))
 
     async def briefly(self, work: Coroutine[Any, Any, object]) -> None:
-        """Await `work`. Once the run is stopped, it gets little time."""
+        """Await `work`, but only for a short grace period once the run is stopped."""
         with suppress(Interrupted):
             await unless(self.stop, work, last=True)
 

@@ -1,6 +1,6 @@
 """Notices when the harness stalled, because its machine slept, was overloaded or was stopped.
 
-Then time limits say nothing about the system under test. See kingslayer/stalls.py.
+Then time limits say nothing about the system under test. See kingslayer/history/stalls.py.
 """
 
 from __future__ import annotations

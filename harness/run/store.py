@@ -213,7 +213,7 @@ class RunFolder:
 
     @contextlib.contextmanager
     def _blaming_a_later_release(self) -> Iterator[None]:
-        """Call a file that cannot be read newer, and not damaged, if a later release did the run."""
+        """If a later release wrote the run, turn a read error into advice to upgrade."""
         later = self._later_release()
         try:
             yield

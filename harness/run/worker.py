@@ -39,14 +39,14 @@ RESIDENT_PAUSE_S: Final = 0.25
 """How often a client that stays at a follower asks it again."""
 
 LASTING_MARGIN_S: Final = 0.15
-"""How long an operation that lasts on purpose has at least for its beginning and its end."""
+"""The margin in the timeout of an operation that has an intended duration."""
 
 OPEN_MIN_S: Final = 1.0
 """How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
 time would say nothing about the system."""
 
 CONNECT_S: Final = 15.0
-"""How long a client may take to start and to connect before the run. Later it gets OPEN_FACTOR times what it took."""
+"""The timeout for a client's first connection. Reconnections get OPEN_FACTOR times as long as that one took."""
 OPEN_FACTOR: Final = 3
 
 CLOSE_S: Final = 0.5
@@ -267,13 +267,13 @@ class Worker:
         return False
 
     def _note(self, during: str, raised: Exception, error: str) -> None:
-        """Record what is special about an exception, which the history shows as `error`."""
+        """Record the traceback of an unexpected exception, and whether it is a bug in the user's code."""
         self._recorder.exception(during, self._node, raised)
         if is_programming_error(raised) and error != TIMED_OUT:
             self._recorder.mistake(error)
 
     async def _retire(self) -> None:
-        """End the logical process: it has one node, and at most one operation that may still take effect."""
+        """Close the client, and continue under a new process number."""
         if isinstance(self.context.process, int):
             self.context.process += self.context.workers
             await self.close()
@@ -331,7 +331,7 @@ class Drive:
         await asyncio.gather(*(worker.connect() for worker in self._clients))
 
     def observe(self, listener: Listener) -> None:
-        """Tell a listener of each operation of a client."""
+        """Register a listener that is called after each client operation."""
         for worker in self._clients:
             worker.listener = listener
 
@@ -362,8 +362,6 @@ class Drive:
         An operation that `stop` interrupts has no completion in the history: its outcome is unknown.
 
         Args:
-            generator: of the operations.
-            random: source of its random choices.
             stop: ends the run early.
 
         Raises:

@@ -34,7 +34,7 @@ def family(name: str) -> Family:
 
 
 def wording_of(kind: str) -> Wording:
-    """Return how reports speak of a fault. It may be of another tool, or of a family that is not installed here."""
+    """Return how reports describe a kind of fault. Unknown kinds get the default wording."""
     try:
         return family(kind).wording
     except UsageError:
@@ -42,10 +42,9 @@ def wording_of(kind: str) -> Wording:
 
 
 def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:
-    """Return the parts that nodes must have for these families, and those that they may use and a backend has.
+    """Return the node parts that these families require, plus the optional parts that the backend has.
 
     Args:
-        names: of the families.
         lacks: the parts that the backend lacks. By default only the necessary parts are returned.
     """
     families = [family(name) for name in names]

@@ -18,7 +18,7 @@ from kingslayer.nemesis.targets import LEADER, Target, check_target, pick
 CLIENTS = "clients"
 FROM, TO = "from-clients", "to-clients"
 Direction = Literal["both", "from-clients", "to-clients"]
-"""If only packets to clients are lost, servers carry out requests, and the clients do not learn it."""
+"""The direction of the affected packets. With "to-clients", servers execute requests, but their replies are lost."""
 
 NO_EFFECTS = PacketEffects()
 

@@ -25,7 +25,7 @@ AGAIN_S: Final = 0.2
 
 
 class AdminParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of administration: the node that is asked, and `actions`. The first that the system has is done."""
+    """Parameters of an admin fault. The node performs the first of `actions` that the system supports."""
 
     actions: tuple[Action, ...]
 
@@ -45,7 +45,7 @@ def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
 
 
 class Admin:
-    """One action. Only an alarm lasts until the heal."""
+    """A fault that performs one administrative action. Only an alarm needs a heal."""
 
     def __init__(self, cluster: Cluster, params: AdminParams) -> None:
         assert isinstance(cluster.system, HasAdministration)

@@ -29,7 +29,7 @@ WALK_STEPS: Final = 64
 LAST_LOOKS: Final = 10
 DEAD_LOOKS: Final = 1500
 DEAD_TRIES: Final = 3
-"""If another fault has killed all servers, one is waited for this often, for 30 s each time."""
+"""How many times the verification waits 30 s for a server, if another fault has killed all of them."""
 DAY_S: Final = 86_400.0
 TOLERANCE_NS: Final = 2_000_000
 """By how much a reading may differ from the plan, beyond its own error."""
@@ -145,7 +145,7 @@ class Skew:
         return {"nodes": list(self._hit)} | ({"note": WARNING} if "monotonic" in params.clocks else {})
 
     async def verify(self) -> dict[str, Any]:
-        """Let threads of the servers read their clocks: each must be as planned, and clearly wrong once.
+        """Read the clocks inside the servers, and check that they are measurably skewed, as planned.
 
         A dead server cannot be measured now. If it lives at the heal, it is measured then. If all servers are dead,
         this waits for one of them.

@@ -56,7 +56,7 @@ def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
 
 
 class CrashPoint(AtPoint):
-    """Servers that are hit in a system call."""
+    """A fault that strikes servers inside a system call on a data file."""
 
     def __init__(self, cluster: Cluster, params: CrashPointParams) -> None:
         has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())

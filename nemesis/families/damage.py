@@ -29,7 +29,7 @@ from kingslayer.platforms.signals import SIGKILL
 
 How = Literal["flip", "truncate", "old", "misplace", "zero", "stale"]
 HOWS: Final[tuple[How, ...]] = ("flip", "truncate", "old")
-"""Those that a seed plans. More would change the plans of all seeds, so only files name the others."""
+"""The kinds of damage in random plans. Adding one would change the plans of existing seeds."""
 NEED_COPIES: Final = ("old", "stale")
 FILES: Final = ("log", "database")
 AGE_S_MAX: Final = 10.0
@@ -72,7 +72,7 @@ def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
 
 
 class Damage:
-    """A node whose server was started with damaged files. Its server must run before."""
+    """A node whose server was started with damaged files. The server must be running."""
 
     def __init__(self, cluster: Cluster, params: DamageParams) -> None:
         self._cluster = cluster

@@ -31,9 +31,9 @@ from kingslayer.platforms.signals import SIGKILL
 Trouble = Literal["full", "read-only", "slow"]
 TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
 ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
-"""The error of a write during each trouble."""
+"""The errno with which a write must fail under each kind of disk fault."""
 ASK_S: Final = 1.0
-"""How long the fault waits for the work that it asks of a server."""
+"""The timeout for the administrative action in `during`."""
 HINT: Final = "report this as a bug, and include your Linux kernel version"
 HOLD_MS: Final = (20, 2000)
 
@@ -69,7 +69,7 @@ def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
 
 
 class Disk:
-    """Disks that are full, read-only or slow until the heal. Every server must run before."""
+    """Disks that are full, read-only or slow until the heal. The servers must be running."""
 
     def __init__(self, cluster: Cluster, params: DiskParams) -> None:
         self._cluster = cluster
@@ -77,7 +77,7 @@ class Disk:
         self._hit = params.nodes
 
     async def inject(self) -> dict[str, Any]:
-        """Begin the trouble on all nodes at once."""
+        """Make the disks of all target nodes full, read-only or slow."""
         nodes, trouble = self._cluster.nodes, self._params.trouble
         await require_running(nodes, self._hit)
         found: dict[str, Any] = {"nodes": list(self._hit), "effects": [Effect.SLOWS_DISK]}

@@ -58,7 +58,7 @@ def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
 
 
 def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
-    """Return the fault."""
+    """Return a fault that strikes at the entry of a Go function."""
     return AtPoint(cluster, params, lambda node: node.function_points, params.action)
 
 

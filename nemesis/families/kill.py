@@ -25,7 +25,7 @@ def choose(random: Random, nodes: Sequence[str]) -> KillParams:
 
 
 class Kill:
-    """Servers that are dead until the heal. Every server must run before."""
+    """Servers that are dead until the heal. The servers must be running."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: KillParams) -> None:
         self._group = group

@@ -29,9 +29,9 @@ ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "fail", "delay", 
 FILL_LOG: Final = "fill-log"
 BEHIND_S_MAX: Final = 600
 PATIENCE_S: Final = 30.0
-"""For the filling of the log, and for the catch-up. A server that never catches up is for the checkers to judge."""
+"""The timeout for filling the log, and for the catch-up. The checkers judge a server that never catches up."""
 WORKS_AT_ONCE: Final = 3
-"""So that one request is under way at almost any moment."""
+"""The number of concurrent admin requests during the catch-up, so that one is almost always in progress."""
 WITHIN_S_MIN: Final = 3.0
 AFTERWARDS_S: Final = 0.3
 """The clients of a server that has caught up get this time before the heal."""
@@ -115,7 +115,7 @@ class Lag(CrashPoint):
                 self._evidence |= await asyncio.wait_for(fill(system, other), PATIENCE_S)
 
     async def _do_work(self, name: str) -> None:
-        """Let the server go on, and ask for the work again and again until it serves."""
+        """Resume the server, and repeat the action in `during` until it serves again."""
 
         async def repeat() -> None:
             while self._during != "work":

@@ -129,7 +129,6 @@ def _objections(
     """Compare what a node received with what it should have received.
 
     Args:
-        receiver: the node.
         heard: the nodes whose test packets arrived.
         dropped: the nodes that the receiver's rules cut off, with the number of packets that these have dropped.
         cut: the nodes that should be cut off.

@@ -25,7 +25,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PauseParams:
 
 
 class Pause:
-    """Servers that are stopped until the heal. Every server must run before."""
+    """Servers that are stopped until the heal. The servers must be running."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: PauseParams) -> None:
         self._nodes = group.nodes

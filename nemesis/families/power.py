@@ -27,7 +27,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PowerParams:
 
 
 class Power:
-    """Nodes without power until the heal. Every server must run before."""
+    """Nodes without power until the heal. The servers must be running."""
 
     def __init__(self, cluster: Cluster, params: PowerParams) -> None:
         self._cluster = cluster

@@ -51,7 +51,7 @@ OWN_SIGNALS: Final = ("SIGSTOP", "SIGCONT", "SIGKILL", "SIGTRAP")
 """Signals of the families pause and kill, and of the agent itself."""
 
 SLACK_BYTES: Final = 64 << 20
-"""A server may free memory after its limit was set. Then it may use that much again."""
+"""The allowed gap between a server's memory use and its limit. It may free memory after the limit is set."""
 
 STOP_LOOKS: Final = 1000
 """A graceful stop may take 20 s: a master of Redis waits 10 s for its replicas."""
@@ -115,7 +115,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
 
 
 class Process:
-    """Servers that are hit by an action until the heal. Every server must run before."""
+    """Servers that are hit by an action until the heal. The servers must be running."""
 
     def __init__(self, cluster: Cluster, params: ProcessParams) -> None:
         self._cluster = cluster

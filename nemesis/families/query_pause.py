@@ -20,7 +20,7 @@ from kingslayer.nemesis.targets import TargetParams, pick_nodes
 from kingslayer.platforms.signals import SIGCONT
 
 SHARE: Final = 0.4
-"""Of the queries that continue a request, this share is caught. So the pause also lands late in a long request."""
+"""The probability that a follow-up query triggers the pause. Below 1, late queries of a request are hit too."""
 PATIENCE_S: Final = 1.0
 """If no request has a second query for this long, any query is caught."""
 
@@ -60,7 +60,7 @@ class QueryPause:
         return {"nodes": list(self._hit), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
 
     async def verify(self) -> dict[str, Any]:
-        """A server with a short timeout may have ended over its held query before the pause."""
+        """Check that the servers are paused. One may also have exited, because its held query timed out."""
         caught = [name for name, each in (await counts(self._cluster, self._hit)).items() if each["hits"]]
         what = "the servers were not paused at their queries"
         states = await wait_states(self._cluster.nodes, caught, {"paused", "dead"}, what)

@@ -36,7 +36,7 @@ def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:
 
 
 class QueryReset:
-    """Answers that are lost until the heal. The fault has begun when the first one is."""
+    """A fault that drops answers from a service until the heal. The injection waits for the first lost answer."""
 
     def __init__(self, cluster: Cluster, params: QueryResetParams) -> None:
         self._cluster, self._params, self._hit = cluster, params, params.nodes

@@ -29,7 +29,7 @@ from kingslayer.text.short_forms import plain
 NODES_MIN: Final = 3
 GAP_S_MAX: Final = 60.0
 PATIENCE_S: Final = 20.0
-"""How long a step waits for servers to serve. A server that never does is for the checker of recovery."""
+"""How long a step waits for servers to serve. The recovery checker judges a server that never does."""
 POLL_S: Final = 0.05
 
 
@@ -60,7 +60,7 @@ def choose(random: Random, nodes: Sequence[str]) -> RollingRestartParams:
 
 
 class RollingRestart:
-    """The old leader and some other servers, a minority, are dead until the heal. Every server must run before."""
+    """A fault that restarts servers in turn, and leaves a minority with the old leader dead until the heal."""
 
     def __init__(self, cluster: Cluster, params: RollingRestartParams) -> None:
         self._cluster = cluster

@@ -21,7 +21,7 @@ READY_POLL_S: Final = 0.1
 
 
 class ServiceKillParams(Params, frozen=True):
-    """It has no parameters."""
+    """The empty parameters of a service kill."""
 
 
 class ServiceKill:

@@ -81,7 +81,7 @@ class Upgrade:
         }
 
     async def heal(self) -> dict[str, Any]:
-        """Start the other version, and wait until the server names it. One that ends is for the checker of recovery."""
+        """Start the other version, and wait until the server reports it. The recovery checker judges a crash."""
         node = self._cluster.nodes[self._hit[0]]
         if self._goes_back:
             self._system.upgraded.discard(node.name)

@@ -75,7 +75,7 @@ class Scenario(
 
 @cache
 def shipped(name: str) -> Scenario:
-    """Return one of FILES."""
+    """Return the built-in scenario with this name."""
     return read_toml(FILES[name], Scenario, HINT)
 
 

@@ -26,7 +26,7 @@ from kingslayer.options.limits import RUN_S_MAX
 LEAD_S: Final = 1.0
 """The clients work for this long before the first episode."""
 USUAL_FAILOVER_S: Final = 2.0
-"""Stands in where the failover is neither measured nor stated."""
+"""The default failover time, if it is neither measured nor declared."""
 
 
 def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:

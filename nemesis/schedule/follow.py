@@ -62,7 +62,7 @@ class Gates:
         return cls(closed, {*closed})
 
     def cancel(self, last: Sequence[Step]) -> None:
-        """Leave out the last faults of the schedule. All earlier ones are over, and the gate of these stays closed."""
+        """Skip the remaining faults of the schedule. All earlier faults must be over."""
         self.over.update(step.fault for step in last)
         self.ahead -= self.over
 
@@ -91,7 +91,7 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
 
 
 class _FaultProgress:
-    """How far one fault is.
+    """The state of one scheduled fault, from planned to done.
 
     Args:
         step: the fault in the schedule.
@@ -135,7 +135,7 @@ class _FaultProgress:
         return Call(INJECT, step.fault, value | step.params | {"effects": [*map(str, family(step.kind).effects)]})
 
     def ended(self, outcome: EventType) -> None:
-        """Take the outcome of the call that `call` returned."""
+        """Advance the state after the last call has ended with this outcome."""
         if self.state == "waiting":
             self.state = "came" if outcome == "ok" else "done"
         elif self.state == "injecting":
@@ -192,7 +192,7 @@ class _Source(Source):
             self._gates.over.add(fault.step.fault)
 
     def _keep_pace(self, step: Step, now_s: float) -> bool:
-        """Delay the faults that have not begun as much as this step is late. Return False if they are left out."""
+        """Delay the later faults by this step's lateness. Return False if they no longer fit into the run."""
         has_gate, late_s = step.fault in self._gates.ahead, max(0.0, now_s - step.start_s)
         if not (has_gate or step.episode):
             return True

@@ -80,12 +80,10 @@ def read(
     """Read a file and plan the faults of a run.
 
     Args:
-        path: of the file.
         nodes: the names of the cluster's nodes.
         time_limit_s: the end of the run. Every fault is healed by then.
         interval_s: the interval of phases that do not name one.
         every: the families that "all" stands for.
-        random: the source of every choice.
 
     Raises:
         UsageError: the file cannot be read, or is wrong. The message names the file, the table and the key.

@@ -33,7 +33,7 @@ MOMENTS: Final[Mapping[str, str]] = {
 }
 
 UNSEEN: Final = "unseen"
-"""In the `moment` of a fault that came without its moment, this field names the moment."""
+"""The history field that names the awaited event, if a fault was injected although the event did not occur."""
 
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
@@ -43,7 +43,7 @@ RECENT_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A moment that has come.
+    """An observed cluster event that a fault was waiting for.
 
     Attributes:
         node: the node on which it was seen.
@@ -57,7 +57,7 @@ class Moment:
 
 
 def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
-    """Return whether the change between two statuses of a node is a moment. Without a status before, there is none."""
+    """Return whether a node's change from the status `before` to `now` is the event `moment`."""
     if before is None or moment == SETTLED:
         return False
     if moment == BECAME_LEADER:
@@ -72,7 +72,6 @@ class MomentWatcher:
     """Waits for moments, also for several at once.
 
     Args:
-        nodes: by name.
         logs: the paths of their logs.
     """
 
@@ -87,7 +86,7 @@ class MomentWatcher:
         self._hurry = asyncio.Event()
 
     def report(self, node: str, status: NodeStatus) -> None:
-        """Take a node's newest status."""
+        """Record a node's newest status, and wake the faults that wait for this change."""
         before, self._last[node] = self._last.get(node), status
         self._heard_s[node] = asyncio.get_running_loop().time()
         self._has_led |= status.role == "leader"
@@ -102,13 +101,13 @@ class MomentWatcher:
                 found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
 
     def elected(self, node: str) -> None:
-        """Take the guess that a node without a status has become the leader."""
+        """Wake the faults that wait for a new leader, when a node without a status is guessed to lead."""
         for found, moment in self._waiting.items():
             if moment == BECAME_LEADER and not found.done():
                 found.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
     def is_settled(self) -> bool:
-        """Say whether every node that has ever answered still does, and one leads if any ever did."""
+        """Return whether every node that has ever answered still does, and one leads if any ever did."""
         since_s = asyncio.get_running_loop().time() - RECENT_S
         leads = any(each.role == "leader" for each in self._last.values())
         return all(each >= since_s for each in self._heard_s.values()) and leads == self._has_led

@@ -24,12 +24,12 @@ from kingslayer.options.limits import ACTIVE_FAULTS_MAX, STEPS_MAX
 
 
 def family_of(step: Step) -> Family:
-    """Return the family of a step, which holds only what this step holds."""
+    """Return the family of a step, without the exclusive resources that the step shares."""
     return family(step.kind).given(step.params)
 
 
 def share_a_hold(one: Family, other: Family) -> bool:
-    """Return whether two families take hold of the same thing."""
+    """Return whether two families need the same exclusive resource."""
     return not set(one.holds).isdisjoint(other.holds)
 
 
@@ -59,7 +59,7 @@ def conflict_of_steps(one: Step, other: Step) -> str:
 
 
 def first_conflict(steps: Sequence[Step]) -> tuple[int, int, str] | None:
-    """Return the places of the first two steps in time that conflict, and what both hold; None if there are none.
+    """Return the indexes of the earliest two conflicting steps and their common resource; or None.
 
     Raises:
         UsageError: too many faults are active at once.
@@ -83,7 +83,7 @@ def check_count(count: float) -> None:
     """Check that a run may have this many faults.
 
     Raises:
-        UsageError: it may not.
+        UsageError: the count exceeds STEPS_MAX.
     """
     if count > STEPS_MAX:
         message = f"the run would have {count:,.0f} faults, but the limit is {STEPS_MAX:,}"

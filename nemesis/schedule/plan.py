@@ -62,7 +62,6 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
         phases: in the order of time.
         fixed: steps that come in any case. No planned fault may conflict with them.
         nodes: the names of the cluster's nodes.
-        random: the source of every choice.
 
     Returns:
         All steps, numbered in the order of time.
@@ -111,7 +110,7 @@ def _slots(phase: Phase) -> float:
 
 
 class _Held:
-    """When the fixed faults hold each thing."""
+    """An index of the times at which the fixed faults use each exclusive resource."""
 
     def __init__(self, fixed: Sequence[Step]) -> None:
         self._starts: dict[str, list[float]] = defaultdict(list)
@@ -129,7 +128,7 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class _Dealt:
-    """A fault in its slot. It lasts into the slot `last`, and ends there after this share of it: `end`."""
+    """A fault that begins in `slot`, and ends after the fraction `end` of the slot `last`."""
 
     slot: int
     last: int

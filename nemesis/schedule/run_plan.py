@@ -36,7 +36,7 @@ AT_POINTS: Final = tuple(name for name, each in FAMILIES.items() if issubclass(e
 
 
 Aim = Callable[[Step, int], Step]
-"""Takes a planned fault and the number of earlier ones of its family, and returns the fault as a subject needs it."""
+"""Adapts a planned fault to a subject. Its second argument counts the earlier faults of the same family."""
 
 
 class Style(NamedTuple):
@@ -101,9 +101,7 @@ def plan_run(
     """Return the schedule of a run: the file of --schedule, or a plan from the seed.
 
     Args:
-        config: of the run.
         missing: families that groups leave out, see `left_out`.
-        style: of the subject.
         failover_s: the unit of time, if the run has a scenario.
 
     Raises:
@@ -114,10 +112,10 @@ def plan_run(
 
 
 def check_points(config: RunConfig) -> None:
-    """Check that --points is of use in a single run. Among many runs, some may have no fault at points.
+    """Check that a single run with --points has a failpoint fault.
 
     Raises:
-        UsageError: it is not.
+        UsageError: it has none.
     """
     if config.points and {*config.nemesis, *families_of(plan_run(config))}.isdisjoint(AT_POINTS):
         raise UsageError("--points works only with failpoint faults", f"add {' or '.join(AT_POINTS)} to --nemesis")

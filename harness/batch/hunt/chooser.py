@@ -1,4 +1,4 @@
-"""Chooses the workload, the settings and the faults of each run of a hunt. Its seed and its number decide them."""
+"""Chooses the workload, settings and faults of each run of a hunt, from the hunt's seed and the run's number."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ INTERVALS_MIN: Final = 5
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the user has decided. The same again resumes an unfinished hunt.
+    """The user's settings for a hunt. An unfinished hunt with equal settings is resumed.
 
     Attributes:
         system: as users type it.
         workloads, faults: the names to choose among; faults are families and scenarios.
             Empty: all that are possible and promised.
-        values: of options that all runs have, by key.
+        values: the options that all runs share, by key.
     """
 
     system: str
@@ -74,11 +74,11 @@ class _Turn(NamedTuple):
 
 
 class Chooser:
-    """Knows what is possible in a hunt.
+    """Finds the workloads and faults that the system supports, and draws the runs of a hunt from them.
 
     Attributes:
         base: a run without faults, with the settings that all runs share.
-        workloads, families, scenarios: among which it chooses.
+        workloads, families, scenarios: the candidates for each run.
         left_out: the possible families under which the system promises nothing, each with the reason.
 
     Raises:
@@ -143,7 +143,7 @@ class Chooser:
         return chosen if chosen and self._hunt.faults else [*chosen, NONE]
 
     def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
-        """Return those that the user has named, and the shipped ones that fit and have only the hunt's families."""
+        """Return the scenarios that the user named, and the built-in ones that suit the system and the faults."""
         nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
         found = {}
         for name, each in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
@@ -166,7 +166,7 @@ class Chooser:
         return reasons[0] if all(reasons) else ""
 
     def _possible(self, names: Sequence[str], run: Callable[[str], RunConfig], *, is_named: bool) -> list[str]:
-        """Return the names whose runs are possible. One must be; and all, if the user has named them."""
+        """Filter out the names whose runs are impossible. Raise if none is left, or if the user named such a one."""
         refusals = {name: self._refusal(run(name)) for name in names}
         errors = [error for error in refusals.values() if error is not None]
         if errors and (is_named or len(errors) == len(refusals)):
@@ -174,7 +174,7 @@ class Chooser:
         return [name for name, refusal in refusals.items() if refusal is None]
 
     def _refusal(self, config: RunConfig) -> UsageError | None:
-        """Return why a run is not possible. Without a backend on this machine, only a worker can tell."""
+        """Return why a run is impossible; None if it is possible, or if only a remote worker can check that."""
         try:
             if self._session:
                 self._session.prepare(config, Quiet())
@@ -183,7 +183,7 @@ class Chooser:
         return None
 
     def learn(self, outcome: Outcome) -> bool:
-        """Drop a family that a run has refused, and say whether there is one.
+        """Stop choosing the fault families that a run has refused. Return whether there were any.
 
         Some can tell only from the running server that they are impossible.
 
@@ -203,7 +203,6 @@ class Chooser:
         """Return a run that is possible. Workloads, scenarios and families come in shuffled rounds.
 
         Args:
-            first_seed: of the hunt.
             number: of the run, from 0. Its seed is `first_seed` plus this number.
             folder: gets the file of its faults, if it needs one.
 
@@ -232,7 +231,7 @@ class Chooser:
         raise last or UsageError(f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis")
 
     def _turns(self) -> list[_Turn]:
-        """Return one round: each scenario, each family in the general swarm, and the regressions that are possible."""
+        """Return the turns of one round: each scenario, each family, and each applicable regression recipe."""
         data, general = swarm(), self._for_system(swarm().general)
         turns = [
             _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads}))
@@ -244,7 +243,7 @@ class Chooser:
         return turns
 
     def _for_system(self, recipe: Recipe) -> Recipe:
-        """Leave out the work and the moments that the system lacks. Let half of the faults outlast a long failover."""
+        """Adapt a recipe: drop actions and events that the system lacks, and add intervals for a slow failover."""
         works = ("work", "start", *actions_of(self._system))
         recipe = replace(recipe, during=tuple(work for work in recipe.during if work in works))
         if not isinstance(self._system, HasStatus):
@@ -254,7 +253,7 @@ class Chooser:
         return recipe
 
     def _is_promised(self, config: RunConfig, main: str) -> bool:
-        """Say whether an anomaly under a scenario or a family would be a bug. The user's word for that counts."""
+        """Return whether the system must survive a scenario or family. It must if the user named that fault."""
         names = self.scenarios[main].families() if main in self.scenarios else [main]
         asked = (NONE, *self._hunt.faults)
         return main in asked or all(name in asked or not why_unpromised(config, name) for name in names)
@@ -301,7 +300,7 @@ class Chooser:
 
 
 def _checked(info: SystemInfo, name: str) -> SystemInfo:
-    """Return what a system states, or raise ContractError if a hunt cannot use it."""
+    """Return `info`, or raise ContractError if it is invalid."""
     info.check()
     if unknown := [each for each in info.survives if each not in FAMILIES]:
         what = f"`survives` of the system {name} has {unknown[0]!r}, which is not a fault family"
@@ -310,5 +309,5 @@ def _checked(info: SystemInfo, name: str) -> SystemInfo:
 
 
 def _by_turns(names: Sequence[str]) -> list[str]:
-    """Return each workload or family as often as it has turns in a round."""
+    """Repeat each name according to its weight in swarm.toml."""
     return [name for name in names for _ in range(swarm().turns.get(name, 1))]

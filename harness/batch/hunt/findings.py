@@ -29,12 +29,12 @@ class Group(NamedTuple):
 
 
 class Tried(msgspec.Struct, frozen=True, kw_only=True):
-    """A group after its shrinking.
+    """The result of shrinking one group of findings.
 
     Attributes:
-        kinds: of its anomalies. The test is for the first one.
+        kinds: the kinds of its anomalies. The regression test is for the first kind.
         message, place: of the first one; see Identity.
-        faults: those that were left, such as "pause (the leader)". Empty if none was, or if that is not known.
+        faults: the faults left after shrinking, such as "pause (the leader)"; empty if none or unknown.
         store: the folder of the run that was repeated.
         rates: sentences that say how often the anomaly came again, or why that is unknown.
         test: the file of the regression test; "" if there is none.
@@ -57,12 +57,12 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def identity(self) -> Identity:
-        """Of its first anomaly."""
+        """The identity of its first anomaly."""
         return Identity(self.kinds[0], self.message, self.place)
 
     @property
     def title(self) -> str:
-        """Such as "stale read after pause, with lost update"."""
+        """A one-line title, such as "stale read after pause, with lost update"."""
         after = f" after {' and '.join(self.faults)}" if self.faults else ""
         return f"{self.identity}{after}" + (f", with {', '.join(self.kinds[1:])}" if self.kinds[1:] else "")
 
@@ -105,7 +105,7 @@ def _unexplained(sightings: Sequence[Sighting], tried: Tried) -> list[Sighting]:
 
 
 def _size(sighting: Sighting) -> tuple[bool, bool, int, int, float]:
-    """A run is hard to shrink if another anomaly of this kind came first, or if it has many families or nodes."""
+    """Return a sort key that puts the runs first that are easiest to shrink."""
     config, summary = sighting.outcome.config, sighting.outcome.summary
     first = next(each for each in summary.anomalies if each.kind == sighting.anomaly.kind)
     families = len({each.kind for each in summary.faults})

@@ -1,4 +1,4 @@
-"""How many real clusters this machine bears at a time. One cluster mostly waits, so a CPU has room for several."""
+"""Adapts the number of concurrent clusters to the machine's load. A cluster mostly waits, so several fit on a CPU."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 from kingslayer.platforms import cpu_count
 
 LOOK_S: Final = 4.0
-"""A new run has booted after this time, and shows in the load."""
+"""The interval between load samples. It is long enough for a new run to boot."""
 BUSY_LOW: Final = 0.7
 BUSY_HIGH: Final = 0.92
-"""Shares of the CPU time. Below the first there is room for another run, and above the second there is one too many."""
+"""CPU utilization: a job is added below BUSY_LOW, and removed above BUSY_HIGH."""
 JOBS_PER_CPU_MAX: Final = 4
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
@@ -27,12 +27,12 @@ _CGROUP: Final = Path("/sys/fs/cgroup")
 
 
 class Load(NamedTuple):
-    """One look at the machine.
+    """One sample of the machine's load.
 
     Attributes:
-        time_s: of the look, by a monotonic clock.
+        time_s: when it was taken, by a monotonic clock.
         busy_s: the CPU time that all processes have used so far, on the CPUs that this one may use.
-        free_bytes: of memory.
+        free_bytes: the available memory.
     """
 
     time_s: float
@@ -53,7 +53,7 @@ def _quota() -> int:
 
 
 def can_look() -> bool:
-    """Say whether this machine tells its load. Elsewhere than on Linux, nodes run in a virtual machine anyway."""
+    """Return whether the load can be measured, which needs Linux."""
     return sys.platform == "linux" and _STAT.exists()
 
 
@@ -80,7 +80,6 @@ class Headroom:
     """Begins with one job for each CPU, adds jobs while CPUs are idle, and takes one away after each stall.
 
     Args:
-        cpus: of the machine.
         look: returns its load.
 
     Attributes:

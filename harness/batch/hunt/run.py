@@ -1,4 +1,4 @@
-"""A hunt from the user's choices to its results and its regression tests."""
+"""Runs a hunt: searches for anomalies, shrinks them, and writes the results and the regression tests."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from kingslayer.text.quoting import command_line
 SHRINK_SHARE: Final = 0.25
 SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
-"""Each group of findings gets that share of the time for shrinking, all of them together at most half."""
+"""Shrinking gets SHRINK_SHARE of the hunt's time per group, up to this limit, and SHRINK_SHARE_MAX in total."""
 FIRST_S_MIN: Final = 5.0
 """The first group gets this long even if the time is over. That is enough to begin a run, and so to write a test."""
 LATER_S_MIN: Final = 1.0
@@ -69,11 +69,10 @@ def run_hunt(
     """Do a hunt, or resume it. Its results are written into the store, whatever ends it.
 
     Args:
-        hunt: what it tests.
-        seconds: how long it should take, with the time before an interruption.
+        seconds: the time budget, including the time used before an interruption.
         store: the folder that keeps the runs that were not valid.
         log: receives the progress.
-        executor: does the runs. Without `jobs`, there are as many as this machine bears.
+        executor: where the runs execute. With 0 jobs, their number follows the machine's load.
         to: the folder for the regression tests.
         known_file: has the findings that need no test.
 
@@ -108,7 +107,7 @@ def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
 
 
 class _Hunting:
-    """What a hunt has found, and how it spends the rest of its time. The arguments are those of `run_hunt`."""
+    """The state of a running hunt: its findings and its time budget."""
 
     def __init__(
         self,
@@ -127,13 +126,13 @@ class _Hunting:
         return self._seconds - self._journal.now_s()
 
     def _is_search_over(self) -> bool:
-        """Say whether a usual run would end too late, or in the time for shrinking."""
+        """Return whether another run would cut into the time that is reserved for shrinking."""
         kept_s = min(SHRINK_SHARE_MAX * self._seconds, self._share_s * len(groups(self._sightings)))
         run_s = median([each.seconds for each in self._journal.outcomes[-20:]] or [0])
         return bool(self._tried) or self._left_s() <= kept_s + run_s
 
     def search(self, chooser: Chooser, store: Path) -> bool:
-        """Do runs until the time for shrinking has come. Return False if a signal came."""
+        """Execute runs until the time for shrinking has come. Return False if it was interrupted."""
         journal, executor = self._journal, self._executor._replace(jobs=self._executor.jobs or cpus())
         is_free = can_look() and not (self._executor.jobs or executor.scheduler or is_simulated(chooser.base))
         room = Headroom(executor.jobs) if is_free else None
@@ -148,7 +147,7 @@ class _Hunting:
             return not pool.is_stopped
 
     def shrink(self, to: Path) -> bool:
-        """Shrink one run of each group, as long as there is time. Return False if a signal came."""
+        """Shrink one run of each group, as long as there is time. Return False if it was interrupted."""
         while left := groups(self._sightings, self._tried):
             left_s = self._left_s()
             if left_s < LATER_S_MIN and self._tried:
@@ -164,7 +163,7 @@ class _Hunting:
         return True
 
     def results(self, known_file: Path, is_finished: bool) -> HuntResults:
-        """A row of a hunt has few runs, and odd settings cause errors. So only all runs together must be evidence."""
+        """Return the results so far. At least half of all runs must have a verdict; single rows need not."""
         outcomes = self._journal.outcomes
         results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
         if 2 * (judged := sum(map(is_judged, outcomes))) < len(outcomes):
@@ -174,7 +173,7 @@ class _Hunting:
 
 
 def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
-    """A shrinking that ran out of time leaves faults that do not matter. So a tried identity is not reported again."""
+    """Return a result for each group that there was no time to shrink, unless its identity was already shrunk."""
     return [
         Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
         for each in left
@@ -193,14 +192,14 @@ def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
 
 
 def _require_writable(folder: Path) -> None:
-    """Fail now, and not after an hour. A hunt that finds nothing leaves no empty folder."""
+    """Raise UsageError if tests cannot be written into a folder. This does not create the folder."""
     nearest = next(each for each in (folder.absolute(), *folder.absolute().parents) if each.exists())
     if not (nearest.is_dir() and os.access(nearest, os.W_OK)):
         raise UsageError(f"no tests can be written into {folder}", "choose another folder with --to")
 
 
 def _try(group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Tried | None:
-    """Repeat and shrink the run of a group, and write its test. Return None if a signal came."""
+    """Repeat and shrink the run of a group, and write its test. Return None if it was interrupted."""
     try:
         found = shrink(Path(group.store), to, log, kind=group.identity, minutes=seconds / 60, **executor._asdict())
     except HarnessError as error:  # the finding stands, and the other groups need their tests

@@ -1,4 +1,4 @@
-"""The first part of a hunt: the runs that the chooser chooses, into the journal of a night."""
+"""The search phase of a hunt: executes the chosen runs, and records them in the journal."""
 
 from __future__ import annotations
 

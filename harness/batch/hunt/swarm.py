@@ -28,7 +28,7 @@ from kingslayer.options.settings_files import read_toml
 T = TypeVar("T")
 
 SETTINGS: Final = ("nodes", "concurrency", "rate", "op_timeout", "interval", "time_limit")
-"""The options of a run that are drawn."""
+"""The options of a run that a hunt chooses at random."""
 STRIKES: Final = ("kill", "pause", "power")
 """The families that can hit the node on which a moment was seen."""
 MOMENTS: Final = (BECAME_LEADER, BECAME_LEADER, ELECTION, LOST_LEADERSHIP)
@@ -36,17 +36,17 @@ DELAYS_MS: Final = (0, 20, 200)
 
 
 class Recipe(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The bags from which one run is drawn. The attributes without a description are SETTINGS.
+    """The candidate values for each setting of a run. Attributes without a description are run options.
 
     Attributes:
         bugs: the published bugs that it was written for.
-        faults, workloads: it has only these, and a family has the given number of turns in a round. Empty allows all.
+        faults, workloads: the allowed families, with their weights, and the allowed workloads. Empty allows all.
         families: how many a run has.
         overlap: how many faults may be active at once.
         waits: each fault waits for a settled cluster, and is left out if that takes too long.
         strikes: further faults hit the node on which the leadership changes.
-        small: the system has its small settings.
-        during: the work in which all failpoints of a run are.
+        small: whether the system runs with the options in SystemInfo.small.
+        during: the server activity during which failpoints trigger.
         varied: options of workloads and shipped systems that get any value. The default comes half as often as others.
         options, params: fixed options of the run, and parameters of its faults.
     """
@@ -71,7 +71,7 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     params: dict[str, Any] = {}
 
     def but(self, changes: Mapping[str, Any]) -> Recipe:
-        """Return this recipe with other bags."""
+        """Return a copy of this recipe with some attributes replaced."""
         return msgspec.convert({**msgspec.to_builtins(self), **changes}, Recipe)
 
 
@@ -93,7 +93,7 @@ def swarm() -> Swarm:
 
 
 def in_rounds(items: Sequence[T], seed: str, number: int) -> T:
-    """Return the item with a number in an endless sequence of shuffled rounds. So each item has its turn."""
+    """Return element `number` of an infinite sequence that repeats `items`, shuffled anew in each round."""
     turn, at = divmod(number, len(items))
     return Random(f"{seed}-{turn}").sample(items, len(items))[at]  # noqa: S311 - reproducible, not secret
 
@@ -102,10 +102,8 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
     """Return the faults of a run.
 
     Args:
-        recipe, config: of the run.
-        main: a family that it has.
+        main: the family that the run must have.
         bag: the families that it may have, too.
-        random: the source of every choice.
 
     Raises:
         UsageError: the run is too small or too short for its faults.
@@ -136,7 +134,7 @@ def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> lis
 
 
 def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) -> Step:
-    """Set the parameters that a fault has. One that cannot come during the chosen work comes during the usual work."""
+    """Apply those of `params` that a step's family accepts. An unsupported `during` falls back to "work"."""
     each = family(step.kind)
     own = {name: value for name, value in params.items() if name in each.params.__struct_fields__}
     with suppress(UsageError):
@@ -146,7 +144,7 @@ def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) ->
 
 
 def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
-    """Give each fault a slot in which it waits. So a slow system gets fewer faults, and serves between them."""
+    """Make each fault wait for a settled cluster, so that a slow system can serve between faults."""
     slot_s = limit_s / (len(steps) + 1)
     when = When(moment=SETTLED, delay_ms=round(200 * slot_s), lasts_s=round(slot_s / 2, 3))
     return [

@@ -49,7 +49,7 @@ def headline(results: Results) -> str:
 
 
 def text(results: Results, items_max: int | None = None) -> str:
-    """Return the headline, and up to `items_max` lines of each sort."""
+    """Return the headline, and up to `items_max` lines for each category of result."""
     return "".join(f"{one_line(line)}\n" for line in _lines(results, items_max))
 
 
@@ -97,7 +97,7 @@ def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
 
 
 def _literal(words: str) -> str:
-    """Return one line of Markdown that shows a text as it is."""
+    """Escape a string as one line of Markdown."""
     return re.sub(r"([\\`*_\[\]<>|&~$])", r"\\\1", " ".join(visible(words).split()))
 
 

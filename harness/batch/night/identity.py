@@ -14,12 +14,12 @@ _OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
 _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
 """Quoted names, and words with digits: times, addresses, indexes, and the names of nodes."""
 _SPECIAL: Final = re.compile(r"[\\.^$*+?{}\[\]|()]")
-"""In a regular expression. `re.escape` would also put a backslash before each space, which is hard to read."""
+"""The metacharacters of regular expressions. `re.escape` also escapes spaces, which is hard to read."""
 _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
 
 
 class Identity(NamedTuple):
-    """The kind of an anomaly. If a server has raised an alarm, also its message and its place.
+    """The kind of an anomaly. For a server's alarm, also its message and the function that raised it.
 
     Attributes:
         message: without what differs from run to run; "#" stands in for that.
@@ -31,7 +31,7 @@ class Identity(NamedTuple):
     place: str = ""
 
     def matches(self, other: Identity) -> bool:
-        """Say whether both may be the same anomaly. What one of them does not know is not a difference."""
+        """Return whether both may be the same anomaly. An empty field matches any value."""
         return all(mine == theirs or not (mine and theirs) for mine, theirs in zip(self, other, strict=True))
 
     def pattern(self) -> str:
@@ -49,7 +49,6 @@ def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
     """Return the identity of an anomaly.
 
     Args:
-        anomaly: of any checker.
         history: of its run. Only a verdict from before 0.3.0 needs it, because its anomalies lack their messages.
     """
     logged = anomaly.logged or (_quoted(anomaly, history) if history else "")
@@ -62,6 +61,6 @@ def _quoted(anomaly: Anomaly, history: History) -> str:
 
 
 def _lasting(line: str) -> str:
-    """Return the part of a log's line that is the same each time."""
+    """Normalize a log line: replace times, numbers and quoted names by "#"."""
     message = found[1] if (found := _OF_JSON.search(line)) else line
     return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]

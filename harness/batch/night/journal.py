@@ -1,4 +1,4 @@
-"""The folder of a night, store/night-<time>/. Each run that is done gets into it at once, so a night can resume."""
+"""The journal of a night, in store/night-<time>/. Each finished run is appended at once, so a night can resume."""
 
 from __future__ import annotations
 
@@ -40,12 +40,11 @@ class _Line(msgspec.Struct):
 
 
 class Journal:
-    """What a night has done so far.
+    """The append-only record of a night's finished runs.
 
     Attributes:
-        folder: of the night.
-        seed: its first one.
-        outcomes: of the runs, in the order of their ends.
+        seed: the seed of the first run.
+        outcomes: in the order in which the runs finished.
         elapsed_s: how much of the night had passed at the last of them.
         start_s: when it would have begun without interruptions, by `time.monotonic`.
     """
@@ -74,7 +73,7 @@ class Journal:
         return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
-        """Return how much of the night has passed."""
+        """Return the elapsed time of the night, without interruptions."""
         return time.monotonic() - self.start_s
 
     def add(self, outcome: Outcome) -> None:

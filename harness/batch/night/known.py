@@ -45,12 +45,12 @@ class Known(msgspec.Struct, frozen=True):
 
     @property
     def signature(self) -> Signature:
-        """What an anomaly with its key must look like."""
+        """The further conditions that an anomaly must meet to count as this finding."""
         return Signature(**{name: getattr(self, name) for name in _OF_SIGNATURE})
 
     @property
     def title(self) -> str:
-        """Such as "etcd 3.5.1: missed change"."""
+        """A one-line title, such as "etcd 3.5.1: missed change"."""
         return f"{self.system} {self.version}: {self.kind}" + (f" in {self.place}" if self.place else "")
 
 
@@ -62,8 +62,7 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
     """Return the findings in a file; none if it does not exist.
 
     Args:
-        path: of the file.
-        warn: is told of keys that mean nothing to this release.
+        warn: receives a warning about unknown keys.
 
     Raises:
         UsageError: it is malformed.
@@ -89,7 +88,7 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
 
 
 def add_known(path: Path, known: Known) -> None:
-    """Add a finding to a file. What people have written there stays.
+    """Append a finding to a file, and preserve the file's existing text.
 
     Raises:
         UsageError: it has its findings in an inline array.

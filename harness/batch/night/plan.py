@@ -42,7 +42,7 @@ _HINT: Final = "`kingslayer docs how-to-night` describes the file"
 
 
 class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One table [[runs]] without its KEYS: each system with each workload and each choice of faults.
+    """A table [[runs]], without the run options in KEYS. It combines all its systems, workloads and faults.
 
     In place of systems, a table can have `tests` of libraries and job queues, or the options of a Maelstrom test.
     """

@@ -32,7 +32,7 @@ def published() -> list[Published]:
 
 
 def _of(config: RunConfig) -> list[Published]:
-    """Return the entries of a run's system. The bugs of a release say nothing of a user's build, which may fix them."""
+    """Return the entries for a run's system and version. Bugs of a release do not apply to a user's own build."""
     release = "" if config.binary or config.image else config.version
     return [each for each in published() if each.system == config.system and release in (each.versions or (release,))]
 
@@ -44,7 +44,7 @@ def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
 
 
 def why_unpromised(config: RunConfig, name: str) -> str:
-    """Return why nothing that a run checks is promised under a family of faults; "" if it is promised."""
+    """Return why the system makes no guarantee for this run under a fault family; "" if it makes one."""
     tags = (name, *family(name).effects)
     entries = (each for each in _of(config) if not (each.versions or each.kinds))
     return next((each.note for each in entries if each.are_possible(config, tags)), "")

@@ -41,13 +41,12 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_finished: the night came to its end.
-        verdicts: the number of runs with each.
+        verdicts: the number of runs, by verdict.
         known_file: where the known findings are, relative to the folder of the night.
-        new, known: the findings that it lacks, and those that it has.
+        new, known: the findings that are not in `known_file`, and those that are.
         absent: the known findings that did not appear, although their versions were tested.
         untested: the rows that had no run, in which a checker crashed, or of whose runs most could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
-        rows: of the table.
     """
 
     is_finished: bool
@@ -63,7 +62,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """Known findings and single errors do not count. But a row without evidence is not a pass."""
+        """The exit code: 1 for new findings, 130 if interrupted, 4 if a row is untested, and otherwise 0."""
         if self.new:
             return 1
         if not self.is_finished:
@@ -72,7 +71,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_judged(outcome: Outcome) -> bool:
-    """Say whether a run is evidence for anything."""
+    """Return whether a run has the verdict valid or invalid."""
     return outcome.summary.verdict in ("valid", "invalid")
 
 

@@ -1,4 +1,4 @@
-"""A night from its plan to its results. A campaign is a night without a file."""
+"""Runs a night or a campaign, and writes its results."""
 
 from __future__ import annotations
 
@@ -37,7 +37,6 @@ def run_night(
     """Do a night, or resume it. Its results are written into the store, whatever ends it.
 
     Args:
-        path: of its file.
         store: the folder that keeps the runs.
         log: receives a line for each run.
         jobs: number of runs at a time on this machine; None: as the file says.
@@ -56,7 +55,7 @@ def run_night(
 
 
 class Batch(NamedTuple):
-    """What a night does, whether a file or the flags of a campaign describe it.
+    """The plan of a night, from its file or from the flags of a campaign.
 
     Attributes:
         identity: an unfinished night with an equal one is resumed.
@@ -82,7 +81,7 @@ def run_batch(
     log: Callable[[str], None],
     outcomes: list[Outcome] | None = None,
 ) -> Results:
-    """Do a night as `run_night` does. `outcomes` gets those of all runs that count, even after an error."""
+    """Run or resume a batch. Each recorded outcome is appended to `outcomes`, so the caller has it after an error."""
     series, known = batch.series, read_known(batch.known_file, log)
     for one in series:
         with executor.checking():
@@ -122,7 +121,7 @@ def run_batch(
 
 
 def _row_of(config: RunConfig) -> str:
-    """Return what all runs of a series have in common."""
+    """Return the key of a run's series: its command line with the seed 0."""
     return with_seed(config, 0).command()
 
 

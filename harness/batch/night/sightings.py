@@ -1,4 +1,4 @@
-"""Sorts the anomalies of a run: which known finding each is, or else which new one."""
+"""Classifies each anomaly of a run as a known finding or a new one."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Sighting(NamedTuple):
 
     Attributes:
         tags: of the faults that began before it; see Signature.
-        entry: the known finding that it is. If it is new, the entry that would make it known.
+        entry: the matching known finding; for a new anomaly, the entry that `triage` would add.
     """
 
     outcome: Outcome
@@ -38,7 +38,7 @@ def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bo
     """Return the anomalies of a run. Of several known findings that fit one, the most precise one counts.
 
     Args:
-        outcome: of the run. If its folder is gone, its anomalies had no faults before them.
+        outcome: if the run's folder is gone, no faults are attributed to its anomalies.
         known: the findings in the user's file.
         with_published: the findings of docs/findings.md are known, too.
     """

@@ -19,7 +19,7 @@ from kingslayer.options.config import RunConfig
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What an anomaly with a certain cause looks like. An anomaly that fits may still have another cause.
+    """The conditions by which an anomaly is attributed to a known bug. A match does not prove the cause.
 
     Attributes:
         kinds, workloads: it has one of these. Empty allows all.
@@ -45,7 +45,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     late_renewal: bool = False
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
-        """Say whether a run whose faults have these tags can have the signature."""
+        """Return whether a run whose faults have these tags can have the signature."""
         return (
             (not self.workloads or config.workload in self.workloads)
             and all(re.fullmatch(value, str(config.options.get(name, ""))) for name, value in self.options.items())
@@ -53,7 +53,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         )
 
     def fit(self, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
-        """Say whether an anomaly of a run has the signature."""
+        """Return whether an anomaly of a run has the signature."""
         return (
             (not self.kinds or anomaly.kind in self.kinds)
             and self.place in ("", anomaly.place)
@@ -104,7 +104,7 @@ def _log_lines(anomaly: Anomaly, history: History) -> Iterator[str]:
 
 
 def has_tag(pattern: str, tags: Iterable[str]) -> bool:
-    """Say whether a regular expression matches the whole of any tag."""
+    """Return whether a regular expression matches the whole of any tag."""
     return any(re.fullmatch(pattern, tag) for tag in tags)
 
 

@@ -21,15 +21,15 @@ FIRST_S: Final = 2.0
 REST_S: Final = 2.0
 """The usual time between two episodes, in which the cluster settles."""
 RUN_S: Final = 16.0
-"""A run of the search has as many episodes as fit into this time. It takes up to twice as long for EPISODES_FEW."""
+"""The target length of a trial run. It may be up to twice as long, to fit EPISODES_FEW episodes."""
 EPISODES_FEW: Final = 3
 EPISODES_MAX: Final = 8
 BOOT_S: Final = 5.0
-"""About what a run takes besides its time limit."""
+"""The estimated overhead of a run, in addition to its time limit."""
 FAULTS_FEW: Final = 3
 
 _TOLD: Final = ("action", "trouble", "site", "during", "call")
-"""The parameters that the words for a fault name. Its file has all."""
+"""The parameters that appear in the one-line description of a fault."""
 
 
 class Case(NamedTuple):
@@ -46,7 +46,7 @@ class Case(NamedTuple):
 
     @classmethod
     def repeating(cls, config: RunConfig, steps: Iterable[Step], rest_s: float = REST_S) -> Case:
-        """Return the case that repeats some faults in a run of the search."""
+        """Return a case that repeats these faults as an episode, as often as fits into a trial run."""
         ordered = sorted(steps, key=lambda step: step.start_s)
         shift_s = ordered[0].start_s
         episode = (replace(at(each, each.start_s - shift_s, each.stop_s - shift_s), episode=0) for each in ordered)
@@ -68,19 +68,19 @@ class Case(NamedTuple):
 
     @property
     def tries(self) -> int:
-        """How many tries a run has."""
+        """The number of chances for the anomaly in one run: its episodes, or 1."""
         return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
 
     def times(self, episodes: int) -> Case:
-        """Return it with the time limit for this many episodes."""
+        """Return the case with the time limit for this many episodes."""
         return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:
-        """Return it with other settings."""
+        """Return the case with other settings."""
         return self._replace(config=replace(self.config, **settings))
 
     def having(self, steps: Iterable[Step]) -> Case:
-        """Return it with other faults."""
+        """Return the case with other faults."""
         faults = tuple(steps)
         if faults and self.rest_s is not None:
             return Case.repeating(self.config, faults, self.rest_s)

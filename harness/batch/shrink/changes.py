@@ -1,4 +1,4 @@
-"""The ways to change a case: those that may raise its rate, and those that make it smaller. Pure functions.
+"""Mutations of a case, which make the anomaly more frequent or the case smaller. Pure functions.
 
 A changed case may be impossible, such as one with two kills of all nodes at a time. The search leaves those out.
 """
@@ -21,10 +21,10 @@ from kingslayer.options.config import CLUSTER, RunConfig, Step
 from kingslayer.reports.words import amount
 
 QUIET_S: Final = 3.0
-"""This much of the time before, between and after faults stays when a run gets shorter."""
+"""The fault-free time that a shortened run keeps before, between and after its faults."""
 SECONDS_MIN: Final = 2.0
 RATE_MAX: Final = 1000.0
-"""More operations in a second would overload a small machine."""
+"""The limit for operations per second. More would overload a small machine."""
 OP_TIMEOUT_S_MIN: Final = 0.3
 
 
@@ -59,14 +59,14 @@ def stronger(case: Case) -> Iterator[Case]:
 
 
 def on_all(case: Case) -> Iterator[Case]:
-    """Yield it with its last fault that has a target on all nodes."""
+    """Yield the case with its last targeted fault extended to all nodes, if it has such a fault."""
     for step in [step for step in case.steps if "target" in step.params and case.config.nodes > 1][-1:]:
         own = {name: value for name, value in step.params.items() if name != "otherwise"}
         yield _swapped(case, step, replace(step, params=own | {"target": "all", "nodes": _names(case.config)}))
 
 
 def on_leader(case: Case) -> Case:
-    """Return it with all faults on the node that leads when the episode begins, or on the worker that holds."""
+    """Return the case with all faults aimed at the leader, or at the worker that holds the lock or task."""
     kind, first = kind_of(case.config), _names(case.config)[0]
 
     def aimed(step: Step) -> Step:
@@ -82,7 +82,7 @@ def on_leader(case: Case) -> Case:
 
 
 def longer(case: Case) -> Case:
-    """Return it with faults that are more likely to outlast a timeout."""
+    """Return the case with faults that are more likely to outlast a timeout."""
     return _stretched(case, 1.6)
 
 
@@ -109,7 +109,7 @@ def _names(config: RunConfig) -> list[str]:
 
 
 def smaller(case: Case) -> Iterator[Change]:
-    """Yield smaller cases, those that teach most first."""
+    """Yield smaller cases, the most informative first."""
     if case.steps and not case.is_repeated:  # this makes the later runs cheaper
         yield from _fewer_seconds(case)
     yield from fewer_faults(case)
@@ -124,7 +124,7 @@ def smaller(case: Case) -> Iterator[Change]:
 
 
 def fewer_faults(case: Case) -> Iterator[Change]:
-    """Yield it without each half of the faults, then without each quarter, and so on down to single ones.
+    """Yield the case without each half of the faults, then without each quarter, and so on down to single ones.
 
     This is delta debugging (Zeller and Hildebrandt, 2002), in the form that tries only complements.
     """
@@ -141,7 +141,7 @@ def fewer_faults(case: Case) -> Iterator[Change]:
 
 
 def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
-    """Return a case whose faults come once with at most `quiet_s` between them, and around them."""
+    """Return the case with each fault-free period cut to at most `quiet_s`."""
     steps, saved_s, end_s = [], 0.0, 0.0
     for step in case.steps:
         saved_s += max(0.0, step.start_s - end_s - quiet_s)
@@ -161,7 +161,7 @@ def _fewer_seconds(case: Case) -> Iterator[Change]:
 
 
 def fewer_nodes(case: Case) -> Iterator[Change]:
-    """Yield it with the next smaller odd number of nodes."""
+    """Yield the case with the next smaller odd number of nodes."""
     if (count := case.config.nodes - 1 - case.config.nodes % 2) >= 1:
         yield Change(f"with {amount(count, 'node')}", _moved(case, replace(case.config, nodes=count)))
 
@@ -174,7 +174,7 @@ def fewer_workers(case: Case) -> Iterator[Change]:
 
 
 def _moved(case: Case, config: RunConfig) -> Case:
-    """Return it with fewer nodes or workers. The faults of those that are gone hit others, but not the leader."""
+    """Return the case on fewer nodes or workers. Faults on removed nodes move to the remaining followers."""
     old, new = _names(case.config), _names(config)
     names = dict(zip(old, new + (new[1:] or new) * len(old), strict=False))
 
@@ -197,14 +197,14 @@ def _moved(case: Case, config: RunConfig) -> Case:
 
 
 def _fewer_clients(case: Case) -> Iterator[Change]:
-    """Each node keeps a client."""
+    """Yield the case with a quarter and with half of its clients, but at least one per node."""
     for parts in (4, 2):
         if (count := max(case.config.nodes, case.config.concurrency // parts)) < case.config.concurrency:
             yield Change(f"with {amount(count, 'client')}", case.changed(concurrency=count))
 
 
 def _fewer_settings(case: Case) -> Iterator[Change]:
-    """Yield it with the next smaller value of the option `keys`, and without each option that is no promise."""
+    """Yield the case with fewer keys, and without each option that does not affect the system's guarantees."""
     options = case.config.options
     if values := workloads.find(case.config.workload)(options).options.get("keys"):
         for count in values[values.index(options.get("keys", values[0])) + 1 :][:1]:

@@ -1,4 +1,4 @@
-"""Looks in the guest for the anomaly of an ordinary run, and leaves an exact run that has it."""
+"""Reproduces the anomaly of an ordinary run in the emulator, and stores the result as an exact run."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def find(
 
     Raises:
         UsageError: it is not an invalid run of a cluster, or the guest cannot repeat it.
-        HarnessError: it cannot be read, the first runs are all errors, or a signal came.
+        HarnessError: it cannot be read, the first runs are all errors, or it was interrupted.
     """
     path = path.resolve()
     failure = read_failure(path, kind, log)
@@ -89,7 +89,7 @@ def for_guest(case: Case) -> list[Case]:
 
 
 def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
-    """Yield runs without end, each with a new seed. Each round begins with the first one, and takes one more."""
+    """Yield runs forever, each with a new seed. Round n has the first n configurations."""
     seeds = count(configs[0].seed)
     for size in count(1):
         yield from (replace(config, seed=next(seeds)) for config in configs[:size])

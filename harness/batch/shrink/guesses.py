@@ -19,7 +19,7 @@ from kingslayer.options.config import Step
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
-"""A fault waits for its moment for this long before and after the time at which it came in the failed run."""
+"""A fault waits for its event within this margin around the time at which the event came in the failed run."""
 RECENT: Final = 6
 """If one to three faults do not suffice, this many are tried."""
 
@@ -29,7 +29,6 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
 
     Args:
         failed: the run, with the steps that its history followed.
-        history: of that run.
         began: the onset of its anomaly.
     """
     limit_s, wrong_s = failed.config.time_limit_s, began.wrong_ns / SECOND_NS
@@ -54,7 +53,7 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
 
 
 def as_played(case: Case, history: History) -> Case:
-    """Return a run whose faults waited for the cluster as one with fixed times, which has these waits built in."""
+    """Return the case with each fault moved to the time at which it really began, after waiting for the cluster."""
     began_s = {fault.fault: fault.inject_ns / SECOND_NS for fault in history.faults}
     lags_s = {step.fault: began_s[step.fault] - step.start_s for step in case.steps if step.fault in began_s}
     first_s, delay_s, steps = min(lags_s.values(), default=0.0), 0.0, []
@@ -65,14 +64,14 @@ def as_played(case: Case, history: History) -> Case:
 
 
 def cut_after(case: Case, wrong_s: float) -> Case:
-    """Return a run without what came well after its anomaly."""
+    """Return the case without the faults after the anomaly, and with a time limit that ends soon after it."""
     steps = tuple(step for step in case.steps if step.start_s <= wrong_s)
     end_s = math.ceil(max([wrong_s, *(step.stop_s for step in steps)]) + QUIET_S)
     return Case(case.config, steps).changed(time_limit_s=min(case.config.time_limit_s, end_s))
 
 
 class _Reader:
-    """Makes episodes of the faults that came before an anomaly: with the times that they had, and aimed by role."""
+    """Builds episodes from the faults before an anomaly. They keep their timing, and target nodes by role."""
 
     def __init__(self, failed: Case, history: History, began: Onset) -> None:
         self._config, self._end_ns = failed.config, history.events[-1].time
@@ -123,7 +122,7 @@ class _Reader:
         return newest.node if newest else None
 
     def _timed(self, fault: FaultWindow, zero_ns: int) -> Step:
-        """The rest between episodes takes the place of a wait for a settled cluster."""
+        """Return the step of a fault with its recorded times, relative to `zero_ns`."""
         step = self._steps[fault.fault]
         start_s, stop_s = (round((each - zero_ns) / SECOND_NS, 1) for each in (fault.inject_ns, self._heal_ns(fault)))
         if step.when and (step.when.moment != SETTLED or MOMENT in _named(step)):
@@ -131,7 +130,7 @@ class _Reader:
         return replace(at(step, start_s, max(stop_s, start_s + 0.01)), when=None)
 
     def _aimed(self, step: Step, fault: FaultWindow, ranks: dict[str, str]) -> Step:
-        """Another node leads in each run. So the nodes that were hit become ranks, or whoever leads at that time."""
+        """Return the step with roles instead of node names, because another node may lead in the next run."""
         if {LEADER, MOMENT} & _named(step) or step.params.get("target") == "all-but-leader":
             return step
         hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}

@@ -21,12 +21,12 @@ class Rate(NamedTuple):
         return f"{self.hits} of {self.tries}"
 
     def plus(self, other: Rate) -> Rate:
-        """Return the rate of the tries of both."""
+        """Return the sum of both counts."""
         return Rate(self.hits + other.hits, self.tries + other.tries)
 
     @property
     def cautious(self) -> float:
-        """The share of hits after two more misses. So a few lucky tries do not count for much."""
+        """A conservative estimate of the hit rate, which adds two misses so that a few lucky tries count less."""
         return self.hits / (self.tries + 2)
 
     @property
@@ -42,7 +42,7 @@ def tries_needed(chance: float, miss: float) -> int:
 
 
 def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:
-    """Say whether a candidate still has the `wanted` probability of a hit; None if that needs more tries.
+    """Return whether a candidate still has the `wanted` probability of a hit; None if that needs more tries.
 
     This is the sequential probability ratio test (Wald, 1945). After the last try, the likelier answer counts.
     """

@@ -1,4 +1,4 @@
-"""The text of the regression test for a shrunk run."""
+"""Generates the source code of the regression test for a shrunk run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a search has found, as the size of a test and as sentences. Pure functions."""
+"""Turns the result of shrinking into the plan of a regression test and an explanation. Pure functions."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ MISS_MAX: Final = 0.07
 """How often a test may pass although the bug is there, at the estimated rate."""
 MISS: Final = 0.01
 TEST_S: Final = 72.0
-"""Within this time, a test aims at MISS, and at a rate that is lower than the estimate."""
+"""The time budget within which a test gets extra tries, to lower its chance of a miss to MISS."""
 TEST_S_MAX: Final = 90.0
 FACTOR_MAX: Final = 3
-"""To suit that time, the runs of a test get at most this many times shorter or longer than those that were measured."""
+"""The runs of a test are at most this many times shorter or longer than the measured runs."""
 UNKNOWN: Final = 0.5
-"""Stands in for the rate if a signal came before the anomaly did."""
+"""The assumed hit rate if shrinking was interrupted before the anomaly appeared."""
 RUN_S_MAX: Final = 300.0
-"""More episodes are spread over several runs."""
+"""The longest run of a regression test. Further episodes go into further runs."""
 NEW_RUNS_MIN: Final = 4
-"""With fewer new runs, those of the search count too."""
+"""With fewer measuring runs than this, the estimate also includes the runs of the search."""
 SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6
 
 
 class RegressionPlan(NamedTuple):
-    """A test: it does `runs` runs of its case, and misses the anomaly with the probability `miss`."""
+    """The plan of a regression test: `runs` runs of `case`, which miss the anomaly with the probability `miss`."""
 
     case: Case
     runs: int
@@ -41,7 +41,7 @@ class RegressionPlan(NamedTuple):
 
 
 def sized(case: Case, tally: Tally) -> RegressionPlan:
-    """Return the test of a case. It has more episodes only if the anomaly has also come after the first one."""
+    """Choose how many runs and episodes the regression test needs to reproduce the anomaly reliably."""
     in_one_run = case.is_repeated and tally.came_later
     rate = tally.tries if in_one_run else tally.runs
     once = Case(case.config, case.steps)
@@ -60,7 +60,7 @@ def sized(case: Case, tally: Tally) -> RegressionPlan:
 
 
 def _fitted(case: Case, run_s: float) -> Case:
-    """Return a case that is repeated as a whole, with a length that suits runs of up to `run_s`."""
+    """Return the case with its time limit adjusted towards `run_s`."""
     if case.is_repeated:  # only first episodes have failed
         fitting = int((run_s - FIRST_S) / case.try_s)
         return case.times(min(case.tries, max(fitting, math.ceil(case.tries / FACTOR_MAX))))
@@ -72,7 +72,7 @@ def _fitted(case: Case, run_s: float) -> Case:
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:
-    """Return the runs that say how often a case fails: the new ones if they are enough, or else all."""
+    """Return the tally for a case's failure rate: the measuring runs if there are enough, or else all runs."""
     measured, every = shrinker.measured, shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
         return every

@@ -1,4 +1,4 @@
-"""From the folder of an invalid run to the files of its regression test."""
+"""Shrinks a stored invalid run, and writes its regression test."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Shrunk(NamedTuple):
     Attributes:
         rates: lines that say what triggers the anomaly, how often it appeared, and what does not matter.
         test: the file of the test; None if the anomaly did not come again.
-        is_stopped: a signal came, so the test is that of the best case so far.
+        is_stopped: it was interrupted, so the test is that of the best case so far.
         faults: of that case, in a few words each, such as "pause (the leader)".
     """
 
@@ -46,7 +46,7 @@ class Shrunk(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """A stored run with the anomaly that is to be kept.
+    """A stored invalid run, and the anomaly that shrinking must preserve.
 
     Attributes:
         name: what the run tested, with the name that the user gave the system.

@@ -1,4 +1,4 @@
-"""The search: bring the anomaly back, raise its rate, remove what does not matter, and measure. It does no run."""
+"""The shrinking algorithm: reproduce the anomaly, raise its rate, remove what does not matter, and measure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RAISE_SHARE: Final = 0.55
 REMOVE_SHARE: Final = 0.8
 """Each step ends when this share of the time is used. Until the anomaly has come back, the first step has all of it."""
 HIGH: Final = 0.35
-"""A rate that need not be raised. Nor need that of a small case that fails in every run."""
+"""A hit rate that is high enough, so the search stops trying to raise it."""
 WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
 """The bounds of the rate that a smaller case must keep."""
@@ -28,14 +28,14 @@ _NO_VERDICT: Final = "a fixed system might not get a verdict"
 
 
 class Tally(NamedTuple):
-    """What some runs of a case have shown.
+    """The accumulated results of the runs of one case.
 
     Attributes:
-        tries: its episodes, or its runs if it has none.
-        runs: those that could be judged.
-        failures: the runs that could not.
-        has_problems: a run with the anomaly had another problem, such as few successful operations. So a fixed system might
-            not pass it.
+        tries: the hits per episode, or per run if the case has no episodes.
+        runs: the hits per run, among the runs with a verdict.
+        failures: the number of runs without a verdict.
+        has_problems: a run with the anomaly also had a problem, such as too few successful operations. So a fixed
+            system might not pass the case.
         came_later: the anomaly came after the first episode of a run, so more episodes are more chances.
         seed: of the first run with the anomaly.
         guesses: what the last run with the anomaly suggests, if the case is not a small episode already.
@@ -73,22 +73,22 @@ class Trials(Protocol):
     jobs: int
 
     def is_possible(self, case: Case) -> bool:
-        """Say whether a case can be run."""
+        """Return whether a case can be run."""
 
     def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, Tally]]:
-        """Do one run of each case, and yield what it has shown. No run begins when the time is over."""
+        """Execute one run of each case, and yield what it has shown. No run begins when the time is over."""
 
     def used(self) -> float:
         """Return the share of the time that is over."""
 
 
 def is_small(case: Case) -> bool:
-    """Say whether a case has no fault, or repeats a few."""
+    """Return whether a case has no fault, or repeats a few."""
     return not case.steps or (case.is_repeated and len(case.steps) <= FAULTS_FEW)
 
 
 class Shrinker:
-    """Shrinks one failed run. Its attributes are true at any time, so a signal may end it.
+    """Shrinks one failed run. Its attributes always hold the best result so far, so it can be interrupted.
 
     Args:
         trials: does the runs.
@@ -141,7 +141,7 @@ class Shrinker:
             self.kept = [max(self._hit, key=self._merit)] if self._hit else []
 
     def _merit(self, case: Case) -> tuple[bool, bool, float]:
-        """Among equally small cases, the one with the most hits in a second makes the shortest test.
+        """Return a sort key that prefers small cases, and then those with the most hits per second.
 
         Each try counts as REST_S longer, so that a cluster does not lose its time to settle for a small gain.
         """
@@ -158,7 +158,7 @@ class Shrinker:
                 yield case
 
     def _find(self, guesses: Sequence[Case]) -> None:
-        """Give each guess a run, round after round. A large case that fails again gives new guesses."""
+        """Run the guesses in rounds until the anomaly is reproduced. A large case that fails adds new guesses."""
         self._log("bringing the anomaly back")
         known = [*self._possible(guesses)]
         for turn in count(1):
@@ -174,7 +174,7 @@ class Shrinker:
             known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
 
     def _raise(self) -> None:
-        """Try other forms of the best case. One that seems better becomes the best, and must then prove it."""
+        """Try variants of the best case to raise its hit rate. Confirm a better variant with further runs."""
         self._begin("raising the rate of", RAISE_SHARE)
         for turn in (1, 2):
             while self._has_time(RAISE_SHARE):
@@ -188,7 +188,7 @@ class Shrinker:
                 self._run_and_choose(batch)
 
     def _remove(self) -> None:
-        """Try the smaller cases of the best one in their order. Each needs two hits, so two runs go side by side."""
+        """Try smaller cases in order, and keep each one that still reproduces the anomaly often enough."""
         self._begin("removing what does not matter from", REMOVE_SHARE)
         self._note_rate()
         while changes := [*islice(self._changes(), (self._trials.jobs + 1) // 2)]:
@@ -217,7 +217,7 @@ class Shrinker:
                 yield change
 
     def _note_rate(self) -> None:
-        """The wanted rates, of episodes and of runs, never fall, or many small losses would add up."""
+        """Raise the required hit rates to those of the best case. They never fall, or small losses would add up."""
         tally = self.tally(best := self.kept[-1])
         episode_rate = tally.tries.cautious if best.is_repeated else 0.0
         for is_repeated, rate in ((False, tally.runs.cautious), (True, episode_rate)):
@@ -244,7 +244,7 @@ class Shrinker:
                 self._log(f"the rate has fallen, so going back to: {self.kept[-1]}")
 
     def _has_fallen(self, case: Case) -> bool:
-        """Its luck in the search does not count, but one unlucky run should not undo a step."""
+        """Return whether two or more measuring runs show that the case's hit rate is below the required one."""
         measured, wanted = self.measured, self._wanted[case.is_repeated]
         is_last = measured.total >= FINAL_RUNS
         return measured.total >= 2 and decide(measured.tries, wanted, is_last=is_last) is False

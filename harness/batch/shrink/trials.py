@@ -1,4 +1,4 @@
-"""Does the runs of the search in a pool, and counts the episodes in which one anomaly came."""
+"""Executes the shrinker's trial runs in a pool, and counts the episodes that reproduce the anomaly."""
 
 from __future__ import annotations
 
@@ -86,13 +86,11 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
 
 
 class PoolTrials:
-    """Implements shrinker.Trials.
+    """Implements shrinker.Trials with a pool of real or simulated runs.
 
     Args:
         pool: stores its runs below `scratch`. They are removed when they have been read.
-        executor: of that pool.
         scratch: a temporary folder.
-        goal, budget: of the search.
         log: receives a line for each run.
 
     Attributes:
@@ -121,7 +119,7 @@ class PoolTrials:
         return (time.monotonic() - self._budget.start_s) / self._budget.seconds
 
     def is_possible(self, case: Case) -> bool:
-        """Say whether a case can be run here, and is not much too long for the budget."""
+        """Return whether a case can be run here, and is not much too long for the budget."""
         if (number := self._number(case)) not in self._possible:
             try:
                 check_possible(self._config(case), self._executor)
@@ -132,10 +130,10 @@ class PoolTrials:
         return self._possible[number]
 
     def run(self, cases: Sequence[Case]) -> Iterator[tuple[Case, Tally]]:
-        """Do one run of each case.
+        """Execute one run of each case.
 
         Raises:
-            Interrupted: a signal came.
+            Interrupted: it was interrupted.
             GaveUp: none of the first runs could be judged.
         """
         configs = [self._next_config(case) for case in cases]
@@ -170,7 +168,7 @@ class PoolTrials:
         return kind_of(case.config).respelled(replace(case.config, schedule=str(path)))
 
     def _next_config(self, case: Case) -> RunConfig:
-        """A real cluster keeps its seed. A simulated or exact run would do the same again, so it gets others."""
+        """Return the configuration of a case's next run. Deterministic runs get a new seed each time."""
         config, number = self._config(case), self._number(case)
         self._runs[number] += 1
         repeats = config.exact or is_simulated(config)
@@ -201,6 +199,6 @@ def _others(tally: Tally, summary: Summary) -> str:
 
 
 def check_possible(config: RunConfig, executor: ExecutorConfig) -> None:
-    """Raise UsageError if a run is not possible in this place."""
+    """Raise UsageError if a run is not possible with this executor."""
     with executor.checking():
         kind_of(config).check(config)
