@@ -123,7 +123,7 @@ def _row(system: str, workload: str, nemesis: str, group: Sequence[Outcome]) -> 
         ok=median_low(summary.ops.ok for summary in summaries),
         faults=sum(len(summary.faults) for summary in summaries),
         anomalies=_counts([anomaly.kind for summary in summaries for anomaly in summary.anomalies], str),
-        replay=next((each.command() for each in group if each.summary.verdict != "valid"), ""),
+        replay=next((outcome.command() for outcome in group if outcome.summary.verdict != "valid"), ""),
     )
 
 
@@ -153,7 +153,7 @@ def report_link(folder: str) -> str:
 
 def worst(outcomes: Sequence[Outcome]) -> int:
     """Return the exit code of the worst verdict."""
-    return min((each.summary for each in outcomes), key=lambda each: WORST_FIRST.index(each.verdict)).exit_code
+    return min((outcome.summary for outcome in outcomes), key=lambda each: WORST_FIRST.index(each.verdict)).exit_code
 
 
 _COLOURS: Final = {"valid": "green", "invalid": "red"}
@@ -187,8 +187,8 @@ def _listed(counts: Mapping[str, int]) -> str:
 def with_obtainable_versions(configs: Sequence[RunConfig]) -> list[RunConfig]:
     """Pin a fallback version for each system whose default version cannot be downloaded."""
     replaced = {}
-    for name, config in {each.system: each for each in configs if not each.version}.items():
+    for name, config in {config.system: config for config in configs if not config.version}.items():
         with suppress(UsageError):  # the first run reports it, with its command
             if (version := version_for_batch(config)) != getattr(system_of(config), "version", ""):
                 replaced[name] = version
-    return [replace(each, version=each.version or replaced.get(each.system, "")) for each in configs]
+    return [replace(config, version=config.version or replaced.get(config.system, "")) for config in configs]

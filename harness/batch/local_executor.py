@@ -93,7 +93,7 @@ class LocalExecutor:
     def _warm(self, machines: Machines | None) -> Warm:
         """Return an idle process with these machines, or a new one. At IDLE_MAX, the oldest idle one is reused."""
         with self._choosing:
-            fitting = [each for each in self._idle if each.machines == machines]
+            fitting = [process for process in self._idle if process.machines == machines]
             if not fitting and len(self._idle) < IDLE_MAX:
                 return Warm(machines)
             self._idle.remove(warm := fitting[-1] if fitting else self._idle[0])

@@ -68,7 +68,7 @@ def search_within(
         why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
         what = f"seed {config.seed} gave a valid run when it was repeated, but its first run was not valid: {why}"
         raise ContractError(what, UNREPEATABLE)
-    if [each.summary for each in result.summary.anomalies] != [each.summary for each in summary.anomalies]:
+    if [anomaly.summary for anomaly in result.summary.anomalies] != [anomaly.summary for anomaly in summary.anomalies]:
         observer.warn(f"seed {config.seed} gave different anomalies when it was repeated: {UNREPEATABLE}")
     observer.verdict(result)
     return result, verdicts.total()

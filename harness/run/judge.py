@@ -175,7 +175,7 @@ def _check_all(
             verdicts.append(_listed(checker.name, _check(checker, history, warn), history))
     if left := checkers[len(verdicts) :]:
         verdicts.append(_unfinished(left, store))
-    if any(each.status == "invalid" for each in verdicts):  # an anomaly is enough evidence
+    if any(verdict.status == "invalid" for verdict in verdicts):  # an anomaly is enough evidence
         verdicts = [replace(each, reasons=()) if each.cause is Cause.TOO_FEW_OPERATIONS else each for each in verdicts]
     return merge(verdicts or [_listed("checkers", Verdict(status="unknown"), history)]), not left
 
@@ -213,7 +213,7 @@ def _unfinished(checkers: Sequence[Checker], store: Path | None) -> Verdict:
 
 def _problems(history: History, end: Op | None, errors: Sequence[Problem | str]) -> list[Problem]:
     """Return the reasons why a run cannot be judged, without duplicates."""
-    given = (each if isinstance(each, Problem) else Problem(Cause.ENVIRONMENT_FAILED, each) for each in errors)
+    given = (error if isinstance(error, Problem) else Problem(Cause.ENVIRONMENT_FAILED, error) for error in errors)
     failures = {each.message: each for each in (*_failure(end), *given)}.values()
     messages = (
         (Cause.FAULT_UNVERIFIED, _changed(history)),
@@ -273,7 +273,7 @@ def _unverified(history: History) -> list[Problem]:
 
 def _all_missed(history: History) -> list[Problem]:
     """Return a problem if faults were planned, and none of them struck."""
-    if not (history.missed or history.faults) or any(each.params.get("hits") != {} for each in history.faults):
+    if not (history.missed or history.faults) or any(fault.params.get("hits") != {} for fault in history.faults):
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
     if any(isinstance(value, dict) and "within_s" in value for value in waits):
@@ -362,9 +362,9 @@ def _growth(history: History) -> list[str]:
 
 def missed_remarks(history: History) -> list[str]:
     """Return a remark for each planned fault that was not injected, or whose failpoint was not reached."""
-    pointless = [each for each in history.faults if each.params.get("hits") == {}]
-    missed = [f"fault {each.fault} ({each.kind}) was not injected: {each.why}" for each in history.missed]
-    harmless = [f"fault {each.fault} ({each.kind}) did not strike: {each.params.get('note')}" for each in pointless]
+    pointless = [fault for fault in history.faults if fault.params.get("hits") == {}]
+    missed = [f"fault {fault.fault} ({fault.kind}) was not injected: {fault.why}" for fault in history.missed]
+    harmless = [f"fault {fault.fault} ({fault.kind}) did not strike: {fault.params.get('note')}" for fault in pointless]
     return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
 
 

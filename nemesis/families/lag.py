@@ -97,13 +97,13 @@ class Lag(CrashPoint):
         params, loop = self._params, asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())
-        before = summed(await asyncio.gather(*(each.sites() for each in self._others)))
+        before = summed(await asyncio.gather(*(points.sites() for points in self._others)))
         await self._pause.inject()
         await self._pause.verify()
         start_s = loop.time()
         await asyncio.gather(asyncio.sleep(self._behind_s), self._fill_log())
         self._evidence["paused_s"] = round(loop.time() - start_s, 1)
-        now = summed(await asyncio.gather(*(each.sites() for each in self._others)))
+        now = summed(await asyncio.gather(*(points.sites() for points in self._others)))
         usual = tuple(name for name, site in now.items() if name not in before or site.visits > before[name].visits)
         return [Stage(0.75, params.nth, params.site, after=usual), Stage(1.0, site=params.site)]
 

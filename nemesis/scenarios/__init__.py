@@ -64,13 +64,13 @@ class Scenario(
 
     def aims_at_leader(self) -> bool:
         """Return whether it matters which node leads. Replicas over a service are all alike."""
-        named = [each.params.get(key) for each in self.faults for key in ("nodes", "order")]
+        named = [fault.params.get(key) for fault in self.faults for key in ("nodes", "order")]
         has_role = any(role in ("old-leader", "old-side") for each in named if isinstance(each, list) for role in each)
         return bool(self.facts.new_leaders) or (has_role and not self.facts.services)
 
     def families(self) -> list[str]:
         """Return the families of its faults, each once."""
-        return list(dict.fromkeys(each.kind for each in self.faults))
+        return list(dict.fromkeys(fault.kind for fault in self.faults))
 
 
 @cache
@@ -85,7 +85,7 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
     Raises:
         UsageError: it stands beside other names, or its file is wrong.
     """
-    name = next((each for each in nemesis if each in FILES or _is_file_of_one(each)), None)
+    name = next((name for name in nemesis if name in FILES or _is_file_of_one(name)), None)
     if name is None:
         return None
     if len(nemesis) > 1:

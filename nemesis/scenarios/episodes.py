@@ -85,7 +85,7 @@ def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -
             named = [*dict.fromkeys(rank for each in map(str, value) for rank in ranks.get(each, [each]))]
             if unknown := [each for each in named if each not in (*nodes, MOMENT)]:
                 raise UsageError(f"unknown node role {unknown[0]!r}", f"choose from {', '.join(ranks)}")
-            params[key] = named + [each for each in nodes if key == "order" and each not in named]
+            params[key] = named + [node for node in nodes if key == "order" and node not in named]
         else:
             params[key] = value
     if "nodes" in params:

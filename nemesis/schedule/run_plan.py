@@ -151,7 +151,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
             )
         every = expand([language.ALL], missing)
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
-    for name in (each for each in config.nemesis if each not in FAMILIES):
+    for name in (name for name in config.nemesis if name not in FAMILIES):
         for close in get_close_matches(name, SCENARIOS, 1, 0.8):
             raise UsageError(f"unknown fault {name!r}", f"did you mean the scenario {close}?")
     return _dealt(config, expand(config.nemesis, missing), nodes, style, random)

@@ -238,7 +238,7 @@ class Chooser:
             for name, each in self.scenarios.items()
         ]
         turns += (_Turn(name, general) for name in _by_turns(self.families))
-        for recipe in (self._for_system(data.general.but(each)) for each in data.regressions):
+        for recipe in (self._for_system(data.general.but(regression)) for regression in data.regressions):
             turns += (_Turn(name, recipe) for name in self.families for _ in range(recipe.faults.get(name, 0)))
         return turns
 
@@ -302,7 +302,7 @@ class Chooser:
 def _checked(info: SystemInfo, name: str) -> SystemInfo:
     """Return `info`, or raise ContractError if it is invalid."""
     info.check()
-    if unknown := [each for each in info.survives if each not in FAMILIES]:
+    if unknown := [name for name in info.survives if name not in FAMILIES]:
         what = f"`survives` of the system {name} has {unknown[0]!r}, which is not a fault family"
         raise ContractError(what, f"choose from {', '.join(FAMILIES)}")
     return info

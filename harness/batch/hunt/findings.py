@@ -69,7 +69,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
 def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:
     """Return the new findings that nothing in `tried` explains, the most frequent first."""
-    left = [each for each in sightings if not each.is_known]
+    left = [sighting for sighting in sightings if not sighting.is_known]
     for one in tried:
         left = _unexplained(left, one)
     seen: dict[Identity, list[Sighting]] = defaultdict(list)
@@ -89,24 +89,24 @@ def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[G
 
 
 def _unexplained(sightings: Sequence[Sighting], tried: Tried) -> list[Sighting]:
-    same = [each for each in sightings if each.identity.matches(tried.identity)]
-    families = {each.split()[0] for each in tried.faults}
+    same = [sighting for sighting in sightings if sighting.identity.matches(tried.identity)]
+    families = {fault.split()[0] for fault in tried.faults}
     seeds = {
         each.outcome.config.seed
         for each in same
         if tried.message or families <= each.tags or each.outcome.summary.store == tried.store
     }
     return [
-        each
-        for each in sightings
-        if each.outcome.config.seed not in seeds
-        or not (each.identity.matches(tried.identity) or each.identity in map(Identity, tried.kinds[1:]))
+        sighting
+        for sighting in sightings
+        if sighting.outcome.config.seed not in seeds
+        or not (sighting.identity.matches(tried.identity) or sighting.identity in map(Identity, tried.kinds[1:]))
     ]
 
 
 def _size(sighting: Sighting) -> tuple[bool, bool, int, int, float]:
     """Return a sort key that puts the runs first that are easiest to shrink."""
     config, summary = sighting.outcome.config, sighting.outcome.summary
-    first = next(each for each in summary.anomalies if each.kind == sighting.anomaly.kind)
-    families = len({each.kind for each in summary.faults})
+    first = next(anomaly for anomaly in summary.anomalies if anomaly.kind == sighting.anomaly.kind)
+    families = len({fault.kind for fault in summary.faults})
     return first is not sighting.anomaly, summary.interrupted, families, config.nodes, config.time_limit_s

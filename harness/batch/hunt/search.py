@@ -41,7 +41,7 @@ def search(
         ClusterError: the first runs were all errors.
         UsageError: what the user has chosen is not possible.
     """
-    done = {each.config.seed for each in journal.outcomes}
+    done = {outcome.config.seed for outcome in journal.outcomes}
     mains: dict[int, str] = {}
 
     def configs() -> Iterator[RunConfig]:

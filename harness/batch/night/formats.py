@@ -58,8 +58,8 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "NEW": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}: {each.store}" for each in results.new],
         "not judged": results.unjudged,
         "too few runs could be judged": results.untested,
-        "known, but absent": [f"{each.title}, in {amount(each.runs, 'run')}" for each in results.absent],
-        "known": [f"{each.title}, in {each.hits} of {amount(each.runs, 'run')}" for each in results.known],
+        "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
+        "known": [f"{finding.title}, in {finding.hits} of {amount(finding.runs, 'run')}" for finding in results.known],
     }
     lines = [headline(results)]
     for name, items in sorts.items():
@@ -82,7 +82,7 @@ def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
     title, *items = map(_literal, text(results, CHAT_ITEMS_MAX).splitlines())
     lines = [f"### {title}", "", *(f"- {item}" for item in items), ""]
     lines += ["| verdict | system | workload | faults | seed | why |", "|---|---|---|---|---|---|"]
-    states = [(_state(results, each), each) for each in outcomes]
+    states = [(_state(results, outcome), outcome) for outcome in outcomes]
     states.sort(key=lambda pair: (pair[0] != "new", pair[0] == "valid"))
     room = MARKDOWN_BYTES_MAX
     for number, (state, each) in enumerate(states):
@@ -107,12 +107,12 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
     for row, group in (dict.fromkeys(results.untested, ()) | groups).items():
         system, _, name = visible(row).partition(" ")
-        seconds = sum(each.seconds for each in group)
+        seconds = sum(outcome.seconds for outcome in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
         first = {_state(results, each): each for each in reversed(group)}
         if "new" not in first and row in results.untested:
             why = next(
-                (each.line() for each in group if not is_judged(each)),
+                (outcome.line() for outcome in group if not is_judged(outcome)),
                 "the campaign ended before this combination was run",
             )
             SubElement(case, "error", message=visible(why))
@@ -133,7 +133,7 @@ def html(results: Results, outcomes: Sequence[Outcome]) -> str:
 
     entries = []
     for row, group in sorted(campaign.by_row(outcomes).items()):
-        states = [_state(results, each) for each in group]
+        states = [_state(results, outcome) for outcome in group]
         for state in sorted(set(states)):
             colour, first = "invalid" if state == "new" else state, group[states.index(state)]
             entries.append(Entry(*row, colour, f"{states.count(state)} {state}", link(first.summary.store)))

@@ -30,9 +30,9 @@ class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None) -> Batch:
     """Return the night with these rows. Without `seeds`, each has one run, or as many as fit into `seconds`."""
-    distinct = {each.command(): each for each in rows}
+    distinct = {row.command(): row for row in rows}
     seeds = seeds or (None if seconds else 1)
-    files = sorted({name for each in rows for name in (each.system, each.binary, each.upgrade_to, *each.nemesis)})
+    files = sorted({name for row in rows for name in (row.system, row.binary, row.upgrade_to, *row.nemesis)})
     changed_ns = tuple(os.stat(name).st_mtime_ns for name in files if os.path.isfile(name))
     series = [Series(each, seeds, 1.0) for each in distinct.values()]
     identity = _Campaign(tuple(distinct), seeds, changed_ns)

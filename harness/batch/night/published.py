@@ -40,11 +40,11 @@ def _of(config: RunConfig) -> list[Published]:
 def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
     """Return the note of the entry that fits an anomaly; "" if there is none."""
     entries = (each for each in _of(config) if each.kinds or anomaly.kind not in _CRASHES)
-    return next((each.note for each in entries if each.fit(anomaly, config, history)), "")
+    return next((entry.note for entry in entries if entry.fit(anomaly, config, history)), "")
 
 
 def why_unpromised(config: RunConfig, name: str) -> str:
     """Return why the system makes no guarantee for this run under a fault family; "" if it makes one."""
     tags = (name, *family(name).effects)
     entries = (each for each in _of(config) if not (each.versions or each.kinds))
-    return next((each.note for each in entries if each.are_possible(config, tags)), "")
+    return next((entry.note for entry in entries if entry.are_possible(config, tags)), "")

@@ -91,9 +91,9 @@ def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
 ) -> tuple[list[Finding], list[Finding], list[Finding]]:
     """Return the findings that are new, known and absent; see Results."""
-    judged = [each for each in outcomes if is_judged(each)]
-    by_row = Counter(each.combination for each in judged)
-    by_version = Counter((each.config.system, each.config.version) for each in judged)
+    judged = [outcome for outcome in outcomes if is_judged(outcome)]
+    by_row = Counter(outcome.combination for outcome in judged)
+    by_version = Counter((outcome.config.system, outcome.config.version) for outcome in judged)
     hits = defaultdict(list)
     for sighting in sightings:
         hits[sighting.entry.title, repr(sighting.entry), sighting.is_known].append(sighting)
@@ -113,8 +113,8 @@ def sort_findings(
         )
         found[is_known].append(finding)
     absent = [
-        Finding(**asdict(each), runs=by_version[each.system, each.version])
-        for each in known
-        if by_version[each.system, each.version] and not any(each is seen.entry for seen in sightings)
+        Finding(**asdict(finding), runs=by_version[finding.system, finding.version])
+        for finding in known
+        if by_version[finding.system, finding.version] and not any(finding is seen.entry for seen in sightings)
     ]
     return found[False], found[True], absent

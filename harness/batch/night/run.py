@@ -101,7 +101,7 @@ def run_batch(
     with executor.pool(store, log) as pool, open_journal(store, batch.identity, batch.seed, build) as journal:
         log(journal.greeting())
         seen += journal.outcomes
-        done = {(each.combination, each.config.seed) for each in journal.outcomes}
+        done = {(outcome.combination, outcome.config.seed) for outcome in journal.outcomes}
         runs = in_order(series, journal.seed)
         left = (each for each in runs if (combination(each, variants[_row_of(each)]), each.seed) not in done)
         is_finished = False
@@ -110,9 +110,9 @@ def run_batch(
                 log(f"{len(journal.outcomes)}{total}  {outcome.line()}")
             is_finished = not pool.is_stopped
         finally:
-            begun = {each.combination for each in journal.outcomes}
+            begun = {outcome.combination for outcome in journal.outcomes}
             due = {combination(one.config, one.variant) for one in series} if is_finished else begun
-            sightings = [one for each in journal.outcomes for one in sightings_of(each, known)]
+            sightings = [one for outcome in journal.outcomes for one in sightings_of(outcome, known)]
             results = results_of(journal, due, sightings, known, batch.known_file, is_finished)
             formats.write(journal.folder, results, journal.outcomes)
         if is_finished:
@@ -141,7 +141,7 @@ def results_of(
     return Results(
         is_finished=is_finished,
         minutes=round(journal.elapsed_s / 60, 1),
-        verdicts=dict(Counter(each.summary.verdict for each in outcomes).most_common()),
+        verdicts=dict(Counter(outcome.summary.verdict for outcome in outcomes).most_common()),
         known_file=os.path.relpath(known_file.resolve(), journal.folder.resolve()),
         new=new,
         known=seen,

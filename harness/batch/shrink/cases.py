@@ -49,7 +49,7 @@ class Case(NamedTuple):
         """Return a case that repeats these faults as an episode, as often as fits into a trial run."""
         ordered = sorted(steps, key=lambda step: step.start_s)
         shift_s = ordered[0].start_s
-        episode = (replace(at(each, each.start_s - shift_s, each.stop_s - shift_s), episode=0) for each in ordered)
+        episode = (replace(at(step, step.start_s - shift_s, step.stop_s - shift_s), episode=0) for step in ordered)
         case = cls(config, tuple(episode), round(rest_s, 1))
         least = min(EPISODES_FEW, int((2 * RUN_S - FIRST_S) / case.try_s))
         return case.times(min(EPISODES_MAX, max(1, least, int(RUN_S / case.try_s))))
@@ -140,7 +140,7 @@ class Case(NamedTuple):
             return "all nodes" if len(nodes) > 1 else ""
         names = {LEADER: "the holder" if kind_of(self.config).has_workers else "the leader", MOMENT: "that node"}
         names |= {"n1": "the old leader" if step.start_s else "the leader"} if self._has_ranks else {}
-        return listed(names.get(each, each) for each in nodes) if nodes else ""
+        return listed(names.get(node, node) for node in nodes) if nodes else ""
 
 
 def length_s(step: Step) -> float:

@@ -35,7 +35,7 @@ def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
     reader = _Reader(failed, history, began)
     quiet = Case(failed.config, ()).changed(time_limit_s=min(limit_s, math.ceil(wrong_s + QUIET_S)))
     briefly_quiet = quiet.changed(time_limit_s=min(quiet.config.time_limit_s, RUN_S))
-    if not (suspects := [each for each in began.faults if each in reader.faults]):
+    if not (suspects := [fault for fault in began.faults if fault in reader.faults]):
         return [briefly_quiet, quiet, failed]
     first, *others = suspects
     alone, three = reader.episode(reader.beside(first)), reader.episode(reader.up_to(first, FAULTS_FEW))
@@ -78,13 +78,13 @@ class _Reader:
         self._steps = {step.fault: step for step in failed.steps}
         self._leaders = [each for each in statuses(history) if each.role == "leader"]
         self.faults = [
-            each for each in history.faults if each.inject_ns <= began.wrong_ns and each.fault in self._steps
+            fault for fault in history.faults if fault.inject_ns <= began.wrong_ns and fault.fault in self._steps
         ]
 
     def beside(self, fault: FaultWindow) -> list[FaultWindow]:
         """Return a fault with the others of its episode, or else with those that were active at the same time."""
         if episode := self._steps[fault.fault].episode:
-            return [each for each in self.faults if self._steps[each.fault].episode == episode]
+            return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
         return [
             each
             for each in self.faults
@@ -107,8 +107,8 @@ class _Reader:
         """Return the case that repeats these faults."""
         leader, names = self._leader_at(faults[0].inject_ns), self._config.node_names()
         ranks = dict(zip(sorted(names, key=lambda name: name != leader), names, strict=True))
-        steps = [self._aimed(self._timed(each, faults[0].inject_ns), each, ranks) for each in faults]
-        heals_s = max(((each.end_ns or 0) - self._heal_ns(each)) / SECOND_NS for each in faults)
+        steps = [self._aimed(self._timed(fault, faults[0].inject_ns), fault, ranks) for fault in faults]
+        heals_s = max(((fault.end_ns or 0) - self._heal_ns(fault)) / SECOND_NS for fault in faults)
         quiet = shortened(Case(self._config, tuple(sorted(steps, key=lambda step: step.start_s))))
         return Case.repeating(self._config, quiet.steps, REST_S + math.floor(max(0.0, heals_s)))
 
@@ -117,7 +117,7 @@ class _Reader:
 
     def _leader_at(self, time_ns: int) -> str | None:
         """Return the node that last said that it leads, in the newest term."""
-        before = (each for each in self._leaders if each.end_ns < time_ns)
+        before = (status for status in self._leaders if status.end_ns < time_ns)
         newest = max(before, key=lambda each: (each.term or 0, each.end_ns), default=None)
         return newest.node if newest else None
 
@@ -134,7 +134,7 @@ class _Reader:
         if {LEADER, MOMENT} & _named(step) or step.params.get("target") == "all-but-leader":
             return step
         hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}
-        params = step.params | {key: [ranks.get(each, each) for each in nodes] for key, nodes in hit.items()}
+        params = step.params | {key: [ranks.get(node, node) for node in nodes] for key, nodes in hit.items()}
         leader = self._leader_at(fault.inject_ns)
         if "target" in params and hit.get("nodes") == [leader] and ranks.get(leader or "", "n1") != "n1":
             params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}

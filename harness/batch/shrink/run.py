@@ -124,9 +124,9 @@ def read_failure(path: Path, kind: str | Identity, warn: Callable[[str], None]) 
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
     wanted = Identity(kind) if isinstance(kind, str) else kind
-    found = [(onset(each, history), identity_of(each, history)) for each in summary.anomalies]
+    found = [(onset(anomaly, history), identity_of(anomaly, history)) for anomaly in summary.anomalies]
     if not (found := [each for each in found if wanted.matches(each[1])]):
-        kinds = ", ".join(sorted({each.kind for each in summary.anomalies}))
+        kinds = ", ".join(sorted({anomaly.kind for anomaly in summary.anomalies}))
         raise UsageError(f"{path} has no anomaly {str(wanted)!r}", f"choose one of {kinds}")
     began, identity = min(found, key=lambda each: each[0].wrong_ns)
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
@@ -139,7 +139,7 @@ def write_test(to: Path, failure: Failure, test: RegressionPlan, lines: Sequence
     """Write a test with these lines in its header, and its faults beside it. Return the path of the test."""
     stem = regression.name_of(failure.name, failure.goal.identity.kind)
     names = (f"{stem}_{number}" if number > 1 else stem for number in count(1))
-    name = next(each for each in names if not any(to.glob(f"{each}.*")))
+    name = next(name for name in names if not any(to.glob(f"{name}.*")))
     RunFolder(to).write(f"{name}.toml", test.case.schedule())
     header = [f"{failure.name}: {failure.goal.identity}.", "", *lines]
     return RunFolder(to).write(f"{name}.py", regression.source(name, test, header, to))

@@ -168,7 +168,7 @@ class Shrinker:
                 self._run_and_choose(batch)
                 if self.kept and is_small(self.kept[0]):
                     return
-                known = [*chain(*(self.tally(each).guesses[:FAULTS_FEW] for each in batch)), *known]
+                known = [*chain(*(self.tally(case).guesses[:FAULTS_FEW] for case in batch)), *known]
             if not known or (self.kept and self.tally(self.kept[0]).tries.cautious > HIGH):
                 return
             known += [*self._possible(islice(stronger(known[(turn - 1) % len(known)]), 2 * FAULTS_FEW))]
@@ -194,9 +194,9 @@ class Shrinker:
         while changes := [*islice(self._changes(), (self._trials.jobs + 1) // 2)]:
             if not self._has_time(REMOVE_SHARE):
                 return
-            undecided = [each.case for each in changes if self._is_good(each.case) is None]
+            undecided = [change.case for change in changes if self._is_good(change.case) is None]
             _ = [*self._run((2 * undecided)[: self._trials.jobs])]
-            verdicts = [(each, self._is_good(each.case)) for each in changes]
+            verdicts = [(change, self._is_good(change.case)) for change in changes]
             for words, case in (each for each, is_good in verdicts if is_good is False):
                 self.dropped[words] = case
                 self._log(f"rejected: {words}, {_NO_VERDICT if self.tally(case).has_problems else _RARE}")
@@ -209,8 +209,8 @@ class Shrinker:
     def _changes(self) -> Iterator[Change]:
         best, seen = self.kept[-1], {*self.dropped}
         guesses = (each for each in self.tally(best).guesses[:FAULTS_FEW] if len(each.steps) <= len(best.steps))
-        hopeful = (each for each in guesses if self.tally(each).runs.hits or not self.tally(each).total)
-        episodes = (Change(f"with only {each}", each) for each in hopeful if is_small(each))
+        hopeful = (guess for guess in guesses if self.tally(guess).runs.hits or not self.tally(guess).total)
+        episodes = (Change(f"with only {guess}", guess) for guess in hopeful if is_small(guess))
         for change in chain(episodes, smaller(best)):
             if change.words not in seen and self._trials.is_possible(change.case):
                 seen.add(change.words)

@@ -44,7 +44,7 @@ class Goal(NamedTuple):
 
     def onsets(self, summary: Summary, history: History) -> list[Onset]:
         """Return when the anomaly began in a run, the earliest time first."""
-        same = (each for each in summary.anomalies if self.identity.matches(identity_of(each, history)))
+        same = (anomaly for anomaly in summary.anomalies if self.identity.matches(identity_of(anomaly, history)))
         return sorted((onset(each, history) for each in same), key=lambda each: each.wrong_ns)
 
 
@@ -73,7 +73,7 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
         return Tally(Rate(0, 1), Rate(0, 1))
     folder = RunFolder(Path(summary.store))
     history = folder.history()
-    played = {each.params.get("episode", 0) for each in history.faults} if case.is_repeated else {0}
+    played = {fault.params.get("episode", 0) for fault in history.faults} if case.is_repeated else {0}
     if not (onsets := goal.onsets(summary, history)):
         return Tally(Rate(0, len(played)), Rate(0, 1))
     hit = {each.faults[0].params.get("episode", 0) if each.faults and case.is_repeated else 0 for each in onsets}
@@ -193,7 +193,7 @@ def _others(tally: Tally, summary: Summary) -> str:
     """Return the end of a run's line: what it showed in place of the anomaly."""
     if tally.runs.hits:
         return ""
-    kinds = ", ".join(dict.fromkeys(each.kind for each in summary.anomalies))
+    kinds = ", ".join(dict.fromkeys(anomaly.kind for anomaly in summary.anomalies))
     why = kinds or (summary.error or "; ".join(summary.reasons)).partition("\n")[0]
     return f" ({cut(why, WHY_CHARS_MAX)})" if why else ""
 
