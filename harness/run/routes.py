@@ -137,8 +137,11 @@ class Route:
             routes.only_leader_serves, named = True, reason.leader
             if routes.on_answer:
                 routes.on_answer(before, call.f, False)
+        untried = {f for f, each in self._failing.items() if each.key == call.key and before not in each.failed_late}
         if failed_late := self._failed_late(call, began_ns):
             routes.only_leader_serves = True
+            if untried > {call.f}:  # calls that take turns must each try this node, or one may never reach it
+                return False
             self._move(named, failed_late)
         elif self.stays or not routes.only_leader_serves:
             return False
