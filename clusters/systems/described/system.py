@@ -78,6 +78,7 @@ class DescribedSystem:
         self.version = version or description.version
         given = {name: str(options[name]) for name in description.options if name in options}
         self._chosen = {**description.defaults, **given, "version": self.version}
+        self._uses_cas = options.get("cas") != "no"
         self._nodes: Sequence[Node] = ()
         self._contacts: dict[str, Node] = {}
         self.upgraded: set[str] = set()
@@ -211,7 +212,7 @@ class DescribedSystem:
             await self._clients.spoken.prepare_for_clients(nodes)
         kinds = [name for name in self.facets if "=" not in name][: 1 if self._clients.spoken else None]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
-        sources, has_cas = self._clients.sources, self.info.has_cas
+        sources, has_cas = self._clients.sources, self.info.has_cas and self._uses_cas
         await _all(require_answers(name, self.facets[name], nodes, sources[name], has_cas=has_cas) for name in kinds)
         if self._status is not None:
             await self._status.reset(nodes)
