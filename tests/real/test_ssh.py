@@ -296,7 +296,7 @@ async def is_paused(node: Node) -> bool:
     return await node.state() == "paused"
 
 
-@pytest.mark.parametrize(("user", "lacking"), [("admin", set()), ("guest", {"links", "packets"})])
+@pytest.mark.parametrize(("user", "lacking"), [("admin", set()), ("guest", {"links", "packets", "queries"})])
 def test_who_is_not_root(hosts: Hosts, tmp_path: Path, user: str, lacking: set[str]) -> None:
     """With sudo everything is possible, and without it what needs no rights on the machine."""
     (tmp_path / "file").write_text("content")
