@@ -6,7 +6,7 @@ waits in stages: for a rare site, for the steady site that was hit least often, 
 gets the site that was hit, so a replay waits for that one.
 
 Rare work that the server repeats, such as a compaction, may come less often than a fault lasts. So a crash first waits
-for its next round, until each of its sites has had a crash.
+for its next round, until each of its calls has had a crash before it and a crash after it.
 """
 
 from __future__ import annotations
@@ -47,11 +47,19 @@ WHY_NOT_IN_ALL: Final = "it traces the servers, which slows them down; ask for i
 INTERVAL_S: Final = 3.0
 """The default interval between failpoint faults. It is short, because a run has many sites to cover."""
 ANY_SITE: Final = "any"
+ALL_SITES: Final = "all"
+AFTER: Final = "-after"
+"""The suffix of an action that strikes after its call. See Points.arm."""
+CRASHES: Final = ("kill", "power")
+REPEATS_MAX: Final = 8
+"""A sweep covers this many calls at one site of a recurring activity."""
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
 """Sites that are visited in this time are in steady use."""
 RARE_VISITS_MAX: Final = 100
 PERIOD_S_MAX: Final = 10.0
+SHORT_PERIOD_S: Final = 2.0
+"""No crash waits for a longer period while frequent snapshots or compactions have sites that were never hit."""
 PERIODS: Final = 2
 """How many periods of a recurring activity, such as compaction, a crash waits for its site."""
 OTHERS_S: Final = 0.25
@@ -78,6 +86,7 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
     Attributes:
         hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
         site: where it is held; "any" takes the next visit to any site. Without one, the fault chooses, the rare first.
+            With "all", `nth` counts the system calls at all sites together.
         pattern: a regular expression that is found in the name of each site that the fault may choose.
         nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
         during: provokes rare sites. "start" kills the servers first, and starts them. An action of the family admin is
@@ -141,7 +150,12 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
         for name, site in sites.items():
             old = total.get(name, Site(0, 0, 0))
             counts = old.visits + site.visits, old.recent + site.recent, old.hits + site.hits
-            total[name] = Site(*counts, old.actions | site.actions, max(old.period_s, site.period_s))
+            total[name] = Site(
+                *counts,
+                old.actions | site.actions,
+                max(old.period_s, site.period_s),
+                max(old.per_period, site.per_period),
+            )
     return dict(sorted(total.items(), key=lambda item: (item[1].visits, item[0])))
 
 
@@ -164,17 +178,43 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
     return [rare, *chosen, Stage(1.0)]
 
 
-def awaited(sites: Mapping[str, Site], action: str, salt: str) -> str:
-    """Return a periodically visited site that has had no crash yet, and deserves a longer wait; or "".
+class Turn(NamedTuple):
+    """A moment in a recurring activity: before or after its nth visit to a site."""
 
-    Renames and truncations come first: a crash just before them shows what the server has done too early.
+    site: str
+    nth: int
+    is_after: bool
+
+
+def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[bool] = (False,)) -> Turn | None:
+    """Return a moment of a recurring activity that has had no crash yet, and deserves a longer wait.
+
+    Renames and truncations come first: a crash beside them shows what the server does too early or too late.
+
+    Args:
+        sides: the allowed values of `is_after`, the preferred one first.
     """
-    due = [
-        name
-        for name, site in sites.items()
-        if 0 < site.period_s <= PERIOD_S_MAX and action in ("kill", "power") and site.actions.isdisjoint(DEADLY)
-    ]
-    return min(due, key=lambda name: (not name.startswith(("rename", "truncate")), _mixed(name, salt)), default="")
+    frequent = {name: site for name, site in sites.items() if site.recent or site.visits > RARE_VISITS_MAX}
+    is_busy = any(map(_commits, frequent)) and not all(site.hits for site in frequent.values())
+    period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
+    due: list[Turn] = []
+    for name, site in sites.items():
+        if action in CRASHES and (0 < site.period_s <= period_s_max or (site.recent and _commits(name))):
+            had = {done.endswith(AFTER) for done in site.actions if done.removesuffix(AFTER) in DEADLY}
+            due += (Turn(name, 1, side) for side in sides if side not in had)
+            swept, side = divmod(site.hits, len(sides))
+            if 0 < swept < min(site.per_period, REPEATS_MAX):
+                due.append(Turn(name, swept + 1, sorted(sides)[side]))
+
+    def rank(turn: Turn) -> tuple[int, ...]:
+        is_steady = sites[turn.site].visits > RARE_VISITS_MAX
+        return turn.nth, is_steady, not _commits(turn.site), sides.index(turn.is_after), _mixed(turn.site, salt)
+
+    return min(due, key=rank, default=None)
+
+
+def _commits(site: str) -> bool:
+    return site.startswith(("rename ", "truncate "))
 
 
 def _mixed(name: str, salt: str) -> int:
@@ -189,7 +229,7 @@ def _describe(fault: FaultWindow) -> str:
     alike: dict[tuple[str, str], list[str]] = {}
     for node, hit in hits.items():
         if isinstance(hit, Mapping):
-            where = f"in {plain(hit.get('site'))}"
+            where = f"{'after' if params.get('after') else 'in'} {plain(hit.get('site'))}"
             where += f", call {plain(hit.get('nth'))}" if "nth" in params else ""
             torn = hit.get("torn")
             where += f", after {' of '.join(map(plain, torn))} bytes" if isinstance(torn, list | tuple) else ""
@@ -211,14 +251,22 @@ class AtPoint:
         part: returns the points of a node.
         action: see parts.Points.arm.
         nth: see `stages`. With a site in `params`, it holds for that site.
+        sides: whether it may strike before a call (False) and after it (True), the preferred side first.
 
     Attributes:
         hits: what happened, by node.
     """
 
     def __init__(
-        self, cluster: Cluster, params: PointParams, part: Callable[[Node], Points], action: str, nth: int = 1
+        self,
+        cluster: Cluster,
+        params: PointParams,
+        part: Callable[[Node], Points],
+        action: str,
+        nth: int = 1,
+        sides: Sequence[bool] = (False,),
     ) -> None:
+        self._sides, self._is_after = sides, all(sides)
         self._cluster, self._params, self._action, self._nth = cluster, params, action, nth
         self._others = [part(node) for name, node in cluster.nodes.items() if name not in params.nodes]
         self._points = {name: part(cluster.nodes[name]) for name in params.nodes}
@@ -242,12 +290,12 @@ class AtPoint:
             await self._end_work()
         nodes = list(params.nodes if self._provokes() else self.hits)
         decided: dict[str, Any] = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
-        decided |= {"effects": self._effects()}
+        decided |= {"effects": self._effects()} | ({"after": True} if self._is_after else {})
         if self.hits:
             site = next(iter(self.hits.values())).site
             return decided | {"site": site} | ({"within_s": self._waits_s[site]} if site in self._waits_s else {})
         what = f"a failpoint that matches {params.pattern!r}" if params.pattern else "a failpoint"
-        what = what if params.site in ("", ANY_SITE) else params.site
+        what = what if params.site in ("", ANY_SITE, ALL_SITES) else params.site
         what += " with a write that can be torn" if self._action == "tear" else ""
         missed = f"{', '.join(params.nodes)} did not reach {what} within {params.within_s:g} s"
         if not self._provokes():
@@ -304,16 +352,23 @@ class AtPoint:
             for each in others
         )
         sites = {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
-        rare, *later = stages(sites, self._action, self._nth, f"{params.hold_ms}")
+        turn = awaited(sites, self._action, f"{params.hold_ms}", self._sides) if self._during == "work" else None
+        hits = sum(site.hits for site in sites.values())
+        self._is_after = turn.is_after if turn else sorted(self._sides)[hits % len(self._sides)]
+        rare, *later = stages(sites, self._armed_action(), self._nth, f"{params.hold_ms}")
         if self._during == "start":  # steady sites do other work then
             rare = rare._replace(nth=params.nth, but=())
         elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
             rare = rare._replace(nth=params.nth)
-        elif self._during == "work" and (site := awaited(sites, self._action, f"{params.hold_ms}")):
+        elif turn:
+            site = turn.site
             self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
-            first = Stage(self._waits_s[site] / params.within_s, site=site)
+            first = Stage(self._waits_s[site] / params.within_s, turn.nth, site)
             return [first, *(stage._replace(until=first.until + stage.until) for stage in (rare, *later))]
         return [rare, *later]
+
+    def _armed_action(self) -> str:
+        return self._action + AFTER if self._is_after else self._action
 
     async def _wait(self, planned: Iterable[Stage]) -> None:
         """Arm one stage after the other until a node is hit, and then disarm."""
@@ -322,7 +377,7 @@ class AtPoint:
             await self._kill(params.nodes)
         visits, start_s = await self._visits() if self._during == "start" else 0, None
         for stage in planned:
-            arms = (points.arm(self._action, params.hold_ms, *stage[1:]) for points in self._points.values())
+            arms = (points.arm(self._armed_action(), params.hold_ms, *stage[1:]) for points in self._points.values())
             await every(arms, "could not arm the failpoints")
             if start_s is None:
                 await self._begin_work(visits)
@@ -366,7 +421,11 @@ class AtPoint:
 
     async def _gather(self) -> dict[str, Hit]:
         found = await asyncio.gather(*(points.hit() for points in self._points.values()))
-        self.hits |= {name: hit for name, hit in zip(self._points, found, strict=True) if hit}
+        self.hits |= {
+            name: msgspec.structs.replace(hit, action=hit.action.removesuffix(AFTER))
+            for name, hit in zip(self._points, found, strict=True)
+            if hit
+        }
         return self.hits
 
     async def _disarm(self) -> None:

@@ -18,6 +18,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.options.config import CLUSTER, RunConfig, RunRecord
 from kingslayer.reports import text, words
 from kingslayer.reports.anomalies import AnomalyView, views
+from kingslayer.reports.applied import Applied, applied
 from kingslayer.reports.clocks import Offsets, offsets
 from kingslayer.reports.faults import evidence_text, params_text
 from kingslayer.reports.foreign_faults import faults_of
@@ -109,6 +110,7 @@ class ReportData:
     series: Series
     latency_caption: str
     lanes: tuple[Lane, ...]
+    applied: Applied | None
     clocks: tuple[Offsets, ...]
     messages: Diagram | None
     terms: tuple[Term, ...]
@@ -156,6 +158,7 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         series=plots,
         latency_caption=_latency_caption(plots),
         lanes=lanes(plotted, nodes, faults_of(plotted), alarms),
+        applied=applied(plotted, summary.anomalies),
         clocks=offsets(plotted, nodes, round(plots.duration_s * words.NS)),
         messages=draw_messages(summary.statistics.first_messages if summary.statistics else ()),
         terms=terms(history),

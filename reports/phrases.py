@@ -77,6 +77,11 @@ _DID: Final[Mapping[str, tuple[str, ...]]] = {
     "leave": ("removed the member {key}",),
     "members": ("got the list of members {answer}",),
     "digest": ("reported the checksum {digest} for its data at {at}",),
+    "elected": ("logged that {leader} leads in term {term}",),
+    "catch-up": (
+        "installed {snapshots} snapshots, and stayed at {at}",
+        "was at {at}, where the cluster had reached {target}",
+    ),
     "ready": ("served clients",),
     "log": ("logged {line}",),
     "ended": ("ended with the code {code}",),
@@ -137,6 +142,8 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             return f"found {show(old)} and replaced it with {show(new)}"
         case "canary", _, {"what": what, "state": state}:
             return f"stored the {what}" if state == "stored" else f"said that the {what} was {state}"
+        case "write", None, None:
+            return "deleted the key"
         case "read" | "write", _, _:
             return ""
         case _, _, {"held": False}:
@@ -178,7 +185,7 @@ def label(invoke: Op, complete: Op | None, show: Show) -> str:
         return f"{invoke.f} → {name} {show(answer[name])}".replace("→ digest ", "")
     return (
         invoke.f.replace("txn", "transaction")
-        if invoke.f in ("grant", "submit", "watch", "txn", "log", "ended")
+        if invoke.f in ("grant", "submit", "watch", "txn", "log", "ended", "catch-up")
         else words.op_text(invoke, complete, show)
     )
 

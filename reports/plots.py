@@ -12,8 +12,9 @@ from numpy.typing import NDArray
 
 from kingslayer.history.history import FaultWindow
 from kingslayer.reports import words
+from kingslayer.reports.applied import Applied
 from kingslayer.reports.clocks import Offsets, height
-from kingslayer.reports.data import FaultView, ReportData
+from kingslayer.reports.data import TINTS, FaultView, ReportData
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.lanes import SILENT, Lane, Segment
 from kingslayer.reports.series import OUTCOMES, Series
@@ -56,6 +57,8 @@ def figures(data: ReportData) -> dict[str, Figure]:
     drawn = {}
     if any(lane.segments or lane.faults or lane.marks for lane in data.lanes):
         drawn["lanes"] = lanes(data.lanes, data.series.duration_s, data.faults)
+    if data.applied:
+        drawn["applied"] = applied(data.applied)
     if data.clock.unit and any(points.total for points in data.series.points):
         drawn["rate"] = rate(data.series)
         drawn["latency"] = latency(data.series)
@@ -131,6 +134,23 @@ def _told(node: str, part: Segment) -> tuple[str, str]:
     label = words.cut(part.role + ("" if part.term is None else f", term {part.term}"))
     more = f"; leader: {part.leader}" if part.leader else f": {part.error}" if part.error else ""
     return label, words.cut(f"{node}: {label}{more}", 160)
+
+
+def applied(data: Applied) -> Figure:
+    """Return the plot of the applied indexes: a line for each node, and a cross where replicas part."""
+    layers = [
+        Layer(
+            "dashes" if at % 2 else "line", words.cut(node, 12), f"tint-{at % TINTS}", [(_s(ns), y) for ns, y in points]
+        )
+        for at, (node, points) in enumerate(data.lines.items())
+    ]
+    drawn = [y for layer in layers for _, y in layer.marks if y is not None]
+    layers.append(Layer("crosses", "replicas part", "invalid", [(_s(ns), y, text) for ns, y, text in data.partings]))
+    low, high = min(drawn), max(drawn)
+    margin = max(1, high - low) / 12
+    return Figure(
+        130, low - margin, high + margin, [(y, f"{y:,}" if y < 1e7 else f"{y:.2g}") for y in (low, high)], layers
+    )
 
 
 def clocks(rows: Sequence[Offsets]) -> Figure:

@@ -7,7 +7,21 @@ from typing import Any, Final
 
 import msgspec
 
-from kingslayer.history.op import CANARY, CONDITION, DIGEST, ENDED, INITIAL, LOG, READY, STALL, STATUS, Op, freeze
+from kingslayer.history.op import (
+    CANARY,
+    CATCH_UP,
+    CONDITION,
+    DIGEST,
+    ELECTED,
+    ENDED,
+    INITIAL,
+    LOG,
+    READY,
+    STALL,
+    STATUS,
+    Op,
+    freeze,
+)
 from kingslayer.text.long_values import Excerpts
 from kingslayer.text.short_forms import TEXT_CHARS_MAX
 from kingslayer.text.short_forms import cut as cut
@@ -100,7 +114,11 @@ def process_text(process: int | str) -> str:
     if isinstance(process, int):
         return "initial value" if process == INITIAL else f"process {process}"
     kind = process.partition(":")[0]
-    return kind if kind in (STATUS, DIGEST, LOG, CONDITION, READY, ENDED, STALL, CANARY) else cut(process)
+    return (
+        kind
+        if kind in (STATUS, DIGEST, LOG, CONDITION, READY, ENDED, STALL, CANARY, CATCH_UP, ELECTED)
+        else cut(process)
+    )
 
 
 def op_text(invoke: Op, complete: Op | None, show: Show = value_text) -> str:

@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from random import Random
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec import UNSET
 
 from kingslayer.api.errors import ContractError, Definite, ImpossibleValue
-from kingslayer.api.facets import Register
+from kingslayer.api.facets import Deletes, Register
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
+from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
 from kingslayer.workloads import canaries
-from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, require
+from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features_in, require
 
 CLIENTS_PER_KEY: Final = 5
 OPS_PER_KEY: Final = 200
@@ -30,12 +31,19 @@ RECENT: Final = 2
 """A compare-and-set expects one of the last RECENT values that were sent, so it sometimes succeeds and sometimes
 fails."""
 
+DELETE_SHARE: Final = 0.1
+KEPT: Final = 8
+"""If the register can delete, that share of the operations is about deletions, and at least this many keys await one."""
+
 READ: Final = Call("read")
 VALUES: Final = "return each value with the same type as it was written with, and None for a key that was never written"
 
 
 class RegisterClient(FacetClient):
-    """Does the operations read, write and cas. Every value that is written is an integer greater than 0."""
+    """Does the operations read, write and cas. Every value that is written is an integer greater than 0.
+
+    The history shows a delete as a write of None.
+    """
 
     _facet: Register
 
@@ -45,7 +53,9 @@ class RegisterClient(FacetClient):
             value = await self._facet.read(call.key)
             require(_was_written(value), "register.read", value, VALUES, ImpossibleValue)
             return value
-        if call.f == "write":
+        if call.f == "write" and call.value is None:
+            await cast(Deletes, self._facet).delete(call.key)
+        elif call.f == "write":
             await self._facet.write(call.key, call.value)
         elif call.f == "cas":
             old, new = call.value
@@ -86,6 +96,40 @@ class _Writes:
         return Call("cas", None, [old, self._new()])
 
 
+class _Deletions(Source):
+    """Writes keys of their own, deletes each a few seconds later, and reads the deleted ones.
+
+    A replica that misses a deletion and then merges a snapshot into its old state has the key again.
+    """
+
+    def __init__(self, usual: Source, used: list[str], random: Random) -> None:
+        self._usual, self._random = usual, random
+        self._used, self._written, self._deleted = used, 0, 0
+
+    def next(self, context: Context) -> Call | Wait | None:
+        random = self._random
+        if random.random() >= DELETE_SHARE:
+            return self._usual.next(context)
+        chance = random.random()
+        if chance < 0.3 and self._deleted:
+            return Call("read", f"d{random.randrange(self._deleted)}")
+        if chance < 0.7 and self._written - self._deleted >= KEPT:
+            self._deleted += 1
+            return Call("write", f"d{self._deleted - 1}", None)
+        self._used.append(f"d{self._written}")
+        self._written += 1
+        return Call("write", self._used[-1], 1)
+
+
+@dataclass(frozen=True)
+class _WithDeletions(Generator):
+    usual: Generator
+    used: list[str]
+
+    def start(self, random: Random) -> Source:
+        return _Deletions(self.usual.start(random), self.used, random)
+
+
 class RegisterWorkload:
     """Half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
 
@@ -107,6 +151,7 @@ class RegisterWorkload:
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
         self._has_cas = options.get("cas") != "no"
+        self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
         """Return a client of one register facet."""
@@ -114,7 +159,8 @@ class RegisterWorkload:
 
     def generator(self) -> Generator:
         """Return the mix of operations, without end."""
-        return on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        usual = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
+        return _WithDeletions(usual, self._used) if self._has_delete else usual
 
     def final(self) -> Generator:
         """Return one successful read of every key that was used."""

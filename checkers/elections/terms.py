@@ -8,7 +8,7 @@ from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history.leaders import CAMPAIGN, WATCH, Sighting
-from kingslayer.history.op import STATUS, freeze
+from kingslayer.history.op import ELECTED, STATUS, freeze
 
 
 def two_in_one_term(sightings: Iterable[Sighting]) -> Iterator[Finding]:
@@ -38,7 +38,7 @@ def saw(sighting: Sighting) -> str:
     who, of_term = sighting.observer, leader_of(sighting.term)
     if sighting.how == CAMPAIGN:
         return f"{who} ({sighting.leader}) became {of_term}"
-    how = {STATUS: "reported", WATCH: "saw in its watch"}.get(sighting.how, "was told")
+    how = {STATUS: "reported", ELECTED: "logged", WATCH: "saw in its watch"}.get(sighting.how, "was told")
     return f"{who} {how} that {'it' if sighting.itself else sighting.leader} is {of_term}"
 
 

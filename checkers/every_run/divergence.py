@@ -4,42 +4,50 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection
-from typing import Any
+from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeDigest
 from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
-from kingslayer.history.op import DIGEST, Op, freeze
+from kingslayer.history.op import COMPARED, DIGEST, Op, freeze
 from kingslayer.history.verdict import Verdict
+
+ASKED: Final = "asked"
+LOGGED: Final = "logged"
+_HOLDING: Final = ("crash-point", "function-point", "lag", "disk", "process")
 
 
 class Divergence:
     """Nodes that report the same state have the same data.
 
-    Detects: "divergence": after the clients are done, two nodes report the same state, such as a revision, with
-    different digests of their data.
+    Detects: "divergence": two nodes report the same state, such as a revision, with different digests of their data:
+    when they are asked during or after the run, or in their logs.
 
-    Cannot detect: replicas that differed and became equal again; data that the digest leaves out; the data of a node
-    that did not answer.
+    Cannot detect: without logged digests, a difference that lasts less than two seconds; data that the digest leaves
+    out; the data of a node that did not answer.
 
     Cost: one pass over the events that are not clients'.
 
     Why it is sound: only the last answer of each node counts, and only answers about the same state are compared.
     While answers differed, the nodes were asked again every half a second, so a node that was still busy, for example
     with a compaction, had time to finish. Nodes that were compared with no other node are named, and if that is all of
-    them, the verdict is unknown.
+    them, the verdict is unknown. During the run, a difference is recorded only if the nodes repeat it while the clients
+    are stopped. It does not count while a fault may hold a server in the middle of a change, or after damage to files.
 
     Args:
         nodes: those that must have been asked.
         is_sparse: the system has digests of few states only, so a run may have none to compare.
+        has_lines: the nodes log their digests.
     """
 
     name = "divergence"
 
-    def __init__(self, nodes: Collection[str] = (), *, is_sparse: bool = False) -> None:
-        self._nodes, self._is_sparse = nodes, is_sparse
+    def __init__(self, nodes: Collection[str] = (), *, is_sparse: bool = False, has_lines: bool = False) -> None:
+        self._nodes, self._is_sparse, self._has_lines = nodes, is_sparse, has_lines
 
     def check(self, history: History) -> Verdict:
         """Compare the nodes' last digests.
@@ -48,19 +56,25 @@ class Divergence:
             HistoryError: an event is not a digest.
         """
         last: dict[str, Op] = {}
+        during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
         for op in history.non_client_events:
             if op.f != DIGEST or op.type != "ok":
                 continue
             history.value(op, NodeDigest)
-            last[op.node or ""] = op
+            if op.key is None:
+                last[op.node or ""] = op
+            elif not _is_excused(history, op):
+                during[op.key, freeze(op.value["at"])][op.node] = op
         states: dict[Any, list[Op]] = defaultdict(list)
         for op in last.values():
             states[freeze(op.value["at"])].append(op)
-        different = [told for told in states.values() if len({op.value["digest"] for op in told}) > 1]
+        early = [told for by_node in during.values() if _differs(told := [*by_node.values()])]
+        early.sort(key=lambda told: (0, told[0].value["at"]) if told[0].key == LOGGED else (1, told[0].time))
+        different = early[:1] or [told for told in states.values() if _differs(told)]
         return verdict_of(self.name, map(_differ, different), checks=self._checks(history))
 
     def _checks(self, history: History) -> list[checks.Check]:
-        events = [op for op in history.non_client_events if op.f == DIGEST]
+        events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
         last = {op.node or "": op for op in events if op.type != "invoke"}
         if len(nodes := sorted({*self._nodes, *last})) < 2:
             return [checks.not_applicable(self.name, "there are no replicas that report digests")]
@@ -68,6 +82,16 @@ class Divergence:
         for op in (op for op in events if op.type == "ok"):
             alike[freeze(op.value)].add(op.node)
         compared = {node for same in alike.values() if len(same) > 1 for node in same}
+        counts = (history.value(op, dict[str, int]) for op in history.non_client_events if op.f == COMPARED)
+        agreements = next(counts, {})
+        if self._has_lines:
+            compared.update(agreements)
+            if not compared:
+                why = (
+                    "no two logs have a digest of the same index: check the pattern, and that the server flushes "
+                    "its log"
+                )
+                return [checks.not_checked(self.name, why)]
         left_out = "; ".join(f"{node} {_why_left_out(last.get(node))}" for node in nodes if node not in compared)
         if not compared:
             # Before 0.4.0, a run did not say whether its system has digests of all states.
@@ -75,7 +99,21 @@ class Divergence:
             why = f"no two replicas reported a digest of the same state, so none were compared: {left_out}"
             return [(checks.not_checked if is_required else checks.gap)(self.name, why)]
         gaps = [checks.gap(self.name, f"not all replicas were compared: {left_out}")] if left_out else []
-        return [checks.passed(self.name, replicas=len(compared)), *gaps]
+        early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
+        return [checks.passed(self.name, replicas=len(compared), **early), *gaps]
+
+
+def _differs(told: list[Op]) -> bool:
+    return len({op.value["digest"] for op in told}) > 1
+
+
+def _is_excused(history: History, op: Op) -> bool:
+    """Return whether a fault explains a digest that a node reported during the run."""
+    for fault in (fault for fault in history.faults if fault.inject_ns <= op.time and fault.may_hit(op.node or "")):
+        is_active = op.time <= (fault.end_ns or op.time) + SECOND_NS
+        if fault.has(Effect.DAMAGES_DATA) or (op.key == ASKED and is_active and fault.kind in _HOLDING):
+            return True
+    return False
 
 
 def _why_left_out(last: Op | None) -> str:
@@ -91,5 +129,7 @@ def _differ(told: list[Op]) -> Finding:
     (time,) = seconds(max(op.time for op in told))
     sides = ", ".join(f"{digest} on {' '.join(nodes)}" for digest, nodes in by_digest.items())
     summary = f"at {time} the nodes' data differed at the same state {show(told[0].value['at'])}: {sides}"
+    if told[0].key == LOGGED:
+        summary = f"the nodes' logs first differ at index {told[0].value['at']}, which was seen at {time}: {sides}"
     rarest = min(told, key=lambda op: len(by_digest[op.value["digest"]]))
     return Finding("divergence", summary, told, wrong=rarest, why="But another node has other data at the same point.")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kingslayer.api.protocols import Checker
+from kingslayer.checkers.every_run.catch_up import CatchUp
 from kingslayer.checkers.every_run.divergence import Divergence
 from kingslayer.checkers.every_run.durability import Durability
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
@@ -17,7 +18,12 @@ def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
     expected, nodes = (record.expected, [*record.nodes]) if record and record.expected else (Expected(), [])
     return (
         SingleLeader(is_expected=expected.statuses),
-        Divergence(nodes if expected.digests else (), is_sparse=expected.sparse_digests),
+        Divergence(
+            nodes if expected.digests or expected.logged_digests else (),
+            is_sparse=expected.sparse_digests,
+            has_lines=expected.logged_digests,
+        ),
+        CatchUp(),
         LogPatterns([(node, log) for node in nodes for log in expected.logs] if nodes else None),
         ServerEnds(),
         Recovery(nodes),

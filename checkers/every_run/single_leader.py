@@ -11,7 +11,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
-from kingslayer.history.leaders import Status, of_nodes, statuses
+from kingslayer.history.leaders import Status, of_logs, of_nodes, statuses
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
@@ -22,9 +22,9 @@ class SingleLeader:
     Detects: "two leaders in one term": two nodes report that they lead one term, or nodes name different leaders of it.
     "term went back": a node reports a lower term than before.
 
-    Cannot detect: what happens between two questions, of which there are four a second; anything about a system whose
-    statuses are not atomic (a reason says so); a term that a node lost in a restart, because it may report a term that
-    is not on its disk yet.
+    Cannot detect: what happens between two questions, of which there are four a second, unless the nodes log it;
+    anything about a system whose statuses are not atomic (a reason says so); a term that a node lost in a restart,
+    because it may report a term that is not on its disk yet.
 
     Cost: O(n log n) in the statuses; a history without any costs nothing.
 
@@ -51,9 +51,13 @@ class SingleLeader:
         evidence = [status for status in told if (status.atomic or self._are_atomic) and status.term is not None]
         unused = not evidence and any(status.term is not None for status in told)
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
-        found = [*two_in_one_term(of_nodes(evidence)), *_went_back(evidence, history.faults)]
+        logged = of_logs(history)  # apart from the statuses, which may count terms in another way
+        twice = [*two_in_one_term(of_nodes(evidence))] or two_in_one_term(logged)
+        found = [*twice, *_went_back(evidence, history.faults)]
         if evidence or (self._is_expected and not told):
             check = checks.passed(self.name, statuses=len(evidence))
+        elif logged:
+            check, unused = checks.passed(self.name, logged_leaders=len(logged)), False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
         return verdict_of(self.name, found, reasons=(reason,) if unused else (), checks=[check])

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent import torn_writes
 from kingslayer.clusters.agent.image_root import CHANGES
-from kingslayer.clusters.agent.points import Points
+from kingslayer.clusters.agent.points import AFTER, Points
 from kingslayer.clusters.agent.ptrace import peek
 from kingslayer.clusters.agent.rhythms import Rhythms
 from kingslayer.clusters.agent.seccomp import Call
@@ -76,7 +76,10 @@ class FilePoints(Points):
         self.calls = 0
 
     def _site(self, site: str) -> dict[str, Any]:
-        return super()._site(site) | {"period_s": self.rhythms.period_s(site, time.monotonic())}
+        return super()._site(site) | {
+            "period_s": self.rhythms.period_s(site, time.monotonic()),
+            "per_period": self.rhythms.visits(site),
+        }
 
     def _take(self, call: Call) -> bool:
         """Return whether a call is held. Each request in an io_submit counts as a call, and can hold them all."""
@@ -96,16 +99,22 @@ class FilePoints(Points):
         site = site_of(name, path, self.folder)
         if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):
             return False
+        if self._is_after():
+            return "sync" not in name  # the files stay as the call has left them, until the server is killed
         if call.thread != self.thread:
             self.call = call
             self.visit(site, call.thread)
             self.calls += 1
             if self.visits[site] <= RARE_VISITS_MAX and self.calls > START_CALLS:
                 self.rhythms.note(site, time.monotonic())
-        if call.thread != self.thread or self.hit is None or site != self.hit["site"]:
+        if call.thread != self.thread or self.hit is None or site != self.hit["site"] or self._is_after():
             return False
         self.held = call  # for the first time, or again after a signal
         return True
+
+    def _is_after(self) -> bool:
+        """Return whether the server has made the call after which it is to crash."""
+        return bool(self.thread and self.hit and self.hit["action"].endswith(AFTER))
 
     def fits(self, action: str) -> bool:
         """Only a write that reaches into a second sector can be torn. A disk's error never fails io_submit itself."""

@@ -56,6 +56,11 @@ class FunctionPoints(Points):
             self.breakpoints.close()
             self.breakpoints = None
 
+    def do_wake(self) -> None:
+        self.due_s = 0.0
+        self.tick()
+        self.do_disarm()
+
     def release(self, action: str) -> bool:
         assert self.breakpoints is not None
         self.breakpoints.resume(self.thread)

@@ -16,6 +16,7 @@ from typing import Any
 from kingslayer.clusters.agent.machine import Machine, Part
 
 LOOK_S = 0.002
+ALL_SITES, AFTER = "all", "-after"  # see kingslayer.api.parts.Points.arm
 
 
 class Trap:
@@ -29,7 +30,7 @@ class Trap:
         self.steps, self.counted = 0, set[str]()  # how many sites have counted; which ones since the last unusual one
 
     def is_set_at(self, site: str) -> bool:
-        return site == self.site if self.site else site not in self.but
+        return self.site in (site, ALL_SITES) if self.site else site not in self.but
 
     def note(self, site: str) -> None:
         """Note a visit to any site. The first one to an unusual site begins a new phase of the server's work."""
@@ -45,6 +46,8 @@ class Trap:
         self.visits[site] += 1
         self.steps += site not in self.counted
         self.counted.add(site)
+        if self.site == ALL_SITES:
+            return sum(self.visits.values()) >= self.nth
         return (self.visits[site] if self.site else self.steps) >= self.nth
 
 

@@ -13,11 +13,18 @@ class Rhythms:
 
     def __init__(self) -> None:
         self._seen: dict[str, tuple[float, float]] = {}  # the last visit, and the last gap
+        self._visits: dict[str, tuple[int, int]] = {}  # in the previous piece of work, and in the latest one
 
     def note(self, site: str, now_s: float) -> None:
         """Note a visit."""
         last_s, period_s = self._seen.get(site, (now_s, 0.0))
         self._seen[site] = now_s, now_s - last_s if now_s - last_s >= GAP_S_MIN else period_s
+        previous, latest = self._visits.get(site, (0, 0))
+        self._visits[site] = (latest, 1) if now_s - last_s >= GAP_S_MIN else (previous, latest + 1)
+
+    def visits(self, site: str) -> int:
+        """Return how often one piece of work visits a site."""
+        return max(self._visits.get(site, (0, 0)))
 
     def period_s(self, site: str, now_s: float) -> float:
         """Return how often a site comes; 0 if it is not expected again."""

@@ -21,10 +21,11 @@ from kingslayer.harness.plugin.text import describe, failure_text, stopped_text,
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options
+from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
 from kingslayer.harness.subjects.cluster.registry import split_system
 from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig
 
 _SIMULATE: Final = f'add backend="{SIMULATED}", or configure the shared cluster with the --cluster options of pytest'
@@ -102,12 +103,16 @@ class RunWorkload:
         }
         changes = {"seed": self._derived_seed(), **values, **merged}
         config = msgspec.structs.replace(session, **{OPTIONS[key].field: value for key, value in changes.items()})
+        if "nodes" not in values and (scenario := scenario_in(config.nemesis)):
+            config = resized(config, scenario)
         usual_s = self._interval_s or in_turn_s(config)
         adapts = tuple(key for key in session.adapts if key not in values)
         return msgspec.structs.replace(config, interval_s=values.get("interval", usual_s), adapts=adapts)
 
     def _on_cluster(self, config: RunConfig) -> Result:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
+        if config.nodes != self._config.nodes:
+            self._item.addfinalizer(self._cluster.restore_size)
         return self._cluster.run(config)
 
     def _simulate(self, config: RunConfig, system: str, seeds: int) -> Result:

@@ -27,7 +27,7 @@ from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
 from kingslayer.harness.plugin.text import RunProperties, runs_of
-from kingslayer.harness.subjects.cluster.configure import configure, left_open
+from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
 from kingslayer.harness.subjects.cluster.scenario import concerns, is_store, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -147,9 +147,9 @@ class ClusterSession:
         system, fitting, found = self._session.system, self._workloads, []
         for name in () if self._chosen or self._matrix else scenarios.FILES:
             scenario = scenarios.shipped(name)
-            if not concerns(scenario, system):
+            if not (scenario.facts.suite and concerns(scenario, system)):
                 continue
-            if why := why_unfit(scenario, system, self.config.nodes, fitting, self._impossible):
+            if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self._impossible):
                 found.append(
                     pytest.param("", name, id=name, marks=pytest.mark.skip(f"the scenario does not fit: {why}"))
                 )

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import workloads
-from kingslayer.api.errors import Inconclusive
+from kingslayer.api.errors import ImpossibleFault, Inconclusive
 from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
@@ -45,9 +45,17 @@ class RunShipped(RunWorkload):
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True
+        reported = len(self._item.user_properties)
         try:
             return super()._run(config, execute, replay)
+        except ImpossibleFault as error:  # only the running server shows its language
+            if scenario_in(config.nemesis) is None:
+                raise
+            del self._item.user_properties[reported:]
+            pytest.skip(f"the scenario does not fit: {error.message}")
         except Inconclusive as error:
+            if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
+                pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on that many")
             scenario = scenario_in(config.nemesis)
             if scenario is None or error.cause is not Cause.FAULT_MISSED:
                 raise

@@ -33,6 +33,9 @@ async def try_register(calls: Calls, make: Make) -> None:
     with suppress(Stopped):
         await calls.call("write", one, "try 1", [1, 2])
         calls.equal("read", await calls.call("read", one, "try 1"), [1, 2], "after [1, 2] was written")
+        if calls.has("delete"):
+            await calls.call("delete", one, "try 1")
+            calls.equal("read", await calls.call("read", one, "try 1"), None, "after the key was deleted")
     if not calls.info.has_cas:
         calls.skipped.append("cas: there is none, so the workloads set and append are left out")
     else:

@@ -1,9 +1,14 @@
-"""Administration: what operators do to a cluster in use, such as a compaction or a move of the leader."""
+"""Administration: what operators do to a cluster in use, such as a compaction or a move of the leader.
+
+An action that has the cluster to itself must succeed. One that shares it with other faults may fail, and is repeated
+until it succeeds or the fault ends.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import contextlib
+from collections.abc import Sequence
 from functools import partial
 from random import Random
 from typing import Any, Final, Literal, get_args
@@ -22,12 +27,19 @@ ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
 PATIENCE_S: Final = 30.0
 """How long an action is tried. The cluster may still recover from the fault before."""
 AGAIN_S: Final = 0.2
+ANSWER_S: Final = 1.0
+"""How long the injection of an action that may fail waits for the first answer."""
 
 
 class AdminParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of an admin fault. The node performs the first of `actions` that the system supports."""
+    """Parameters of an admin fault. The node performs the first of `actions` that the system supports.
+
+    Attributes:
+        shares: what other faults may hold meanwhile. The action may then fail.
+    """
 
     actions: tuple[Action, ...]
+    shares: tuple[Literal["servers", "links", "access"], ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -36,6 +48,8 @@ class AdminParams(TargetParams, frozen=True, kw_only=True):
                 "this fault acts on one node: `target` must be 'one' or 'leader', "
                 "and `nodes` must name exactly one node"
             )
+        if self.shares and "alarm" in self.actions:
+            raise ValueError("with `shares`, list `actions` without 'alarm': a delayed alarm could outlast its heal")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
@@ -57,31 +71,54 @@ class Admin:
             )
         self._action = possible[0]
         self._evidence: dict[str, Any] = {}
+        self._may_fail, self._answered = bool(params.shares), asyncio.Event()
+        self._attempts: asyncio.Task[None] | None = None
 
     async def inject(self) -> dict[str, Any]:
-        self._evidence = await self._do(self._system.actions[self._action])
+        if self._may_fail:
+            self._attempts = asyncio.create_task(self._repeat(self._action))
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._answered.wait(), ANSWER_S)
+        else:
+            await self._require(self._action)
         return {"action": self._action, "effects": [Effect.COMPACTS] if self._action == "compact" else []}
 
     async def verify(self) -> dict[str, Any]:
         return self._evidence
 
     async def heal(self) -> dict[str, Any]:
-        return await self._do(self._system.actions["disarm"]) if self._action == "alarm" else {}
+        if self._attempts is not None:
+            self._attempts.cancel()
+            await asyncio.wait([self._attempts])
+            if not self._attempts.cancelled():
+                self._attempts.result()
+        elif self._action == "alarm":
+            await self._require("disarm")
+        else:
+            return {}
+        return self._evidence
 
-    async def _do(self, action: Callable[..., Awaitable[dict[str, Any]]]) -> dict[str, Any]:
-        why = "the node did not answer"
+    async def _require(self, action: str) -> None:
         try:
-            async with asyncio.timeout(PATIENCE_S):
-                while True:
-                    try:
-                        return await action(self._system, self._node)
-                    except (OSError, OpError) as error:
-                        why = str(error) or why
-                    await asyncio.sleep(AGAIN_S)
+            await asyncio.wait_for(self._repeat(action), PATIENCE_S)
         except TimeoutError:
+            why = self._evidence["unconfirmed"]
             raise FaultError(
                 f"{self._node.name} did not confirm the admin action {self._action}: {why}", LOGS
             ) from None
+
+    async def _repeat(self, action: str) -> None:
+        """Ask for an action until it is confirmed, and keep the last answer as evidence."""
+        self._evidence = {"unconfirmed": "the node did not answer"}
+        while True:
+            try:
+                self._evidence = await self._system.actions[action](self._system, self._node)
+                return
+            except (OSError, OpError) as error:
+                self._evidence = {"unconfirmed": str(error)} if str(error) else self._evidence
+            finally:
+                self._answered.set()
+            await asyncio.sleep(AGAIN_S)
 
 
 FAMILY = Family(
@@ -97,5 +134,5 @@ FAMILY = Family(
     needs=HasAdministration,
     tables="[actions]",
     why_not_in_all="after a compaction, etcd's own checksums cannot be compared; ask for it by name",
-    wording=Wording(partial(sentences.listing, but=["actions"])),
+    wording=Wording(partial(sentences.listing, but=["actions", "shares"])),
 )

@@ -2,7 +2,8 @@
 
 Each action stays within what a machine may do to a correct server:
 
-- kill, power: as in the families of these names. The held call never happens.
+- kill, power: as in the families of these names. The held call never happens. With `after`, the call and the flushes
+  that follow it happen, and no later change to a file does.
 - tear: the power fails when all earlier writes, and the first sectors of this one, have reached the disk.
 - fail: the call returns EIO and does nothing. The server may end or give up, so the heal starts it again. Linux AIO
   reports a disk's errors in another way, so its requests never fail.
@@ -21,6 +22,7 @@ from kingslayer.nemesis.families.power import Power, PowerParams
 from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.measure import log_sizes
 from kingslayer.nemesis.points import (
+    CRASHES,
     DURING,
     HOLD_MS_MAX,
     INTERVAL_S,
@@ -42,9 +44,22 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
 
     Attributes:
         action: what happens after the hold. Where nodes have no disk of their own, "power" only kills.
+        after: whether a crash comes after the call. By default a fault that chooses its site also chooses this.
     """
 
     action: Action
+    after: bool | None = None
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.after and self.action not in CRASHES:
+            raise ValueError(f"`after` works only with the actions {' and '.join(CRASHES)}")
+
+    def sides(self) -> tuple[bool, ...]:
+        """Return the values of `after` that the fault may choose, the preferred one first."""
+        if self.after is not None or self.site or self.action not in CRASHES:
+            return (bool(self.after),)
+        return (True, False) if self.action == "kill" else (False, True)
 
 
 def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
@@ -61,7 +76,7 @@ class CrashPoint(AtPoint):
     def __init__(self, cluster: Cluster, params: CrashPointParams) -> None:
         has_disks = all(hasattr(node, "disk") for node in cluster.nodes.values())
         action = "kill" if params.action == "power" and not has_disks else params.action
-        super().__init__(cluster, params, lambda node: node.file_points, action, params.nth)
+        super().__init__(cluster, params, lambda node: node.file_points, action, params.nth, params.sides())
         self._notes = {} if action == params.action else {"note": "no disk of its own, so the power stayed on"}
         self._power: Power | None = None
 
@@ -103,6 +118,6 @@ FAMILY = Family(
     may_use=("disk",),
     interval_s=INTERVAL_S,
     spans_ms={"hold_ms": (0, HOLD_MS_MAX)},
-    decides=("site", "nth", "within_s"),
+    decides=("site", "nth", "within_s", "after"),
     wording=WORDING,
 )

@@ -62,7 +62,7 @@ def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
     return AtPoint(cluster, params, lambda node: node.function_points, params.action)
 
 
-async def check_servers(cluster: Cluster, faults: Sequence[Any]) -> None:
+async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "function-point") -> None:
     """Check that the server is a Go program with the functions that these parameters name.
 
     Raises:
@@ -73,9 +73,9 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any]) -> None:
         if (count := await node.function_points.count(pattern)) is None:
             hint = "use crash-point, which works for any program"
             raise ImpossibleFault(
-                f"the fault function-point cannot be used with {name}: its server is not a Go program",
+                f"the fault {family} cannot be used with {name}: its server is not a Go program",
                 hint,
-                FAMILY.name,
+                family,
             )
         if not count:
             hint = (

@@ -5,15 +5,17 @@ Each TOML file in this folder is one, and needs no other entry. docs/scenarios.m
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat import forwarding
+from kingslayer.nemesis.scenarios.mix import Mix
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
 from kingslayer.options.settings_files import read_toml
 
@@ -42,6 +44,17 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     services: bool = False
     consensus: bool = False
     optional_line: bool = False
+    episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
+    suite: bool = True
+    even: bool = False
+    small: bool = True
+    in_seconds: bool = False
+
+    def nodes_near(self, count: int) -> int:
+        """Return the size of cluster that the scenario takes in place of `count` nodes."""
+        if not self.even or count % 2 == 0 or count < NODES_FOR_FAILOVER:
+            return count
+        return max(count - 1, NODES_FOR_FAILOVER + 1)
 
     def seeing(self) -> list[str]:
         """Return all workloads that can detect the mistake, best first."""
@@ -52,6 +65,7 @@ class ScenarioFault(FaultTable, frozen=True):
     """A table [[fault]] of a scenario. Its times are in failovers."""
 
     delay: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    sweep: dict[str, Annotated[list[Any], msgspec.Meta(min_length=1)]] = msgspec.field(default_factory=dict)
 
 
 class Scenario(
@@ -60,7 +74,18 @@ class Scenario(
     """The whole file. Its faults are one episode, which a run repeats."""
 
     facts: ScenarioSpec
-    faults: Annotated[list[ScenarioFault], msgspec.Meta(min_length=1)]
+    faults: list[ScenarioFault] = []
+    mix: Mix | None = None
+
+    def __post_init__(self) -> None:
+        if not (self.faults or self.mix):
+            raise ValueError("a scenario needs a [[fault]] or a [mix]")
+
+    def without(self, families: Collection[str]) -> Scenario:
+        """Return the scenario without these families in its mix, unless they are all that the mix has."""
+        if self.mix and (left := [fault for fault in self.mix.faults if fault.kind not in families]):
+            return replace(self, mix=replace(self.mix, faults=left))
+        return self
 
     def aims_at_leader(self) -> bool:
         """Return whether it matters which node leads. Replicas over a service are all alike."""
@@ -70,7 +95,8 @@ class Scenario(
 
     def families(self) -> list[str]:
         """Return the families of its faults, each once."""
-        return list(dict.fromkeys(fault.kind for fault in self.faults))
+        mixed = [fault.kind for fault in self.mix.faults] if self.mix else []
+        return list(dict.fromkeys([fault.kind for fault in self.faults] + mixed))
 
 
 @cache

@@ -6,9 +6,9 @@ The nemesis looks them up. So a stored schedule hits the same roles again, which
 
 from __future__ import annotations
 
+import itertools
 import math
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -17,10 +17,12 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
-from kingslayer.nemesis.schedule.language import fixed_steps
+from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
+from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
+from kingslayer.nemesis.schedule.overlap import check_count
 from kingslayer.nemesis.schedule.plan import plan, repeated
 from kingslayer.nemesis.targets import MOMENT
-from kingslayer.options.config import Schedule
+from kingslayer.options.config import Schedule, Step
 from kingslayer.options.limits import RUN_S_MAX
 
 LEAD_S: Final = 1.0
@@ -56,14 +58,34 @@ def plan_scenario(
     """
     if len(nodes) < (least := scenario.facts.nodes_min):
         raise UsageError(f"the scenario {name} needs at least {least} nodes", "use more nodes")
-    tables = []
-    for number, table in enumerate(scenario.faults, 1):
+    failover_s = 1.0 if scenario.facts.in_seconds else failover_s
+    sweeps = [_swept(table, random) for table in scenario.faults]
+
+    def timed(table: ScenarioFault, where: str) -> ScenarioFault:
         try:
-            tables.append(_in_seconds(table, nodes, failover_s))
+            return _in_seconds(table, nodes, failover_s)
         except UsageError as error:
-            raise UsageError(f"{name}: [[fault]] {number}: {error.message}", error.hint) from None
-    episode = partial(fixed_steps, name, tables, nodes, RUN_S_MAX, random)
+            raise UsageError(f"{name}: {where}: {error.message}", error.hint) from None
+
+    def step_of(fault: MixedFault) -> Step:
+        table = timed(ScenarioFault(kind=fault.kind, at=0, lasts=1, params=fault.params), "[mix]")
+        return checked_step(f"{name}: [mix]", table, nodes, RUN_S_MAX, random)
+
+    def episode() -> list[Step]:
+        tables = [timed(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
+        steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
+        return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
+
     return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s), nodes, random)
+
+
+def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:
+    """Yield a fault for each episode. Every combination of the values in `sweep` comes before any comes again."""
+    check_count(math.prod(map(len, table.sweep.values())))
+    combinations = list(itertools.product(*table.sweep.values()))
+    random.shuffle(combinations)
+    for values in itertools.cycle(combinations):
+        yield replace(table, params=table.params | dict(zip(table.sweep, values, strict=True)))
 
 
 def _in_seconds(table: ScenarioFault, nodes: Sequence[str], failover_s: float) -> ScenarioFault:

@@ -127,7 +127,7 @@ class _FaultProgress:
             self.state = "waiting"
             within_s = round(max(0.0, latest_s(step) - now_s), 3)
             return Call(AWAIT, step.fault, value | msgspec.to_builtins(step.when) | {"within_s": within_s})
-        if step.when:
+        if step.when and not step.when.fixed_end:
             self._heal_s = now_s + step.when.lasts_s
         if family(step.kind).waits:
             value["within_s"] = step.when.lasts_s if step.when else round(step.stop_s - step.start_s, 3)

@@ -55,6 +55,7 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
     delay_ms: float = 0.0
     start: float | None = None
     until: float | None = None
+    fixed_end: bool = False
     episode: int = 0
     params: dict[str, Any] = {}
 
@@ -135,19 +136,25 @@ def fixed_steps(
 ) -> list[Step]:
     """Return the steps of the tables [[fault]] of a file. It takes and raises what `read` does."""
     check_count(len(tables))
-    fixed: list[Step] = []
-    for number, table in enumerate(tables, 1):
-        try:
-            step = _step(table, nodes, time_limit_s, random)
-            check(step, nodes)
-        except UsageError as error:
-            raise UsageError(f"{path}: [[fault]] {number}: {error.message}", error.hint) from error
-        fixed.append(step)
+    fixed = [
+        checked_step(f"{path}: [[fault]] {number}", table, nodes, time_limit_s, random)
+        for number, table in enumerate(tables, 1)
+    ]
     if found := first_conflict(fixed):
         other, number = sorted(at + 1 for at in found[:2])
         message = f"this fault conflicts with [[fault]] {other}: both change {found[2]} at the same time"
         raise UsageError(f"{path}: [[fault]] {number}: {message}", "change their times or nodes")
     return fixed
+
+
+def checked_step(where: str, table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: Random) -> Step:
+    """Return the step of one table, or raise a UsageError that begins with `where`."""
+    try:
+        step = _step(table, nodes, time_limit_s, random)
+        check(step, nodes)
+    except UsageError as error:
+        raise UsageError(f"{where}: {error.message}", error.hint) from error
+    return step
 
 
 def _parsed(path: Path) -> _File:
@@ -218,7 +225,13 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
         after_s = table.delay_ms / 1000 + table.lasts
         start_s = 0.0 if table.start is None else table.start
         stop_s = time_limit_s if table.until is None else round(table.until + after_s, 9)
-        when = When(moment=table.when, pattern=table.pattern, delay_ms=table.delay_ms, lasts_s=table.lasts)
+        when = When(
+            moment=table.when,
+            pattern=table.pattern,
+            delay_ms=table.delay_ms,
+            lasts_s=table.lasts,
+            fixed_end=table.fixed_end,
+        )
     else:
         if table.at is None:
             raise UsageError(
@@ -229,6 +242,8 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
                 "`pattern`, `delay_ms`, `from` and `until` apply only to a fault that waits for an event",
                 "add `when`, or remove them",
             )
+        if table.fixed_end:
+            raise UsageError("`fixed_end` applies only to a fault that waits for an event", "add `when`, or remove it")
         start_s, stop_s, when = table.at, round(table.at + table.lasts, 9), None
     if stop_s > time_limit_s:
         message = f"the fault may last until {stop_s:g} s, but the run ends at {time_limit_s:g} s"

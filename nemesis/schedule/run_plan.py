@@ -101,7 +101,7 @@ def plan_run(
     """Return the schedule of a run: the file of --schedule, or a plan from the seed.
 
     Args:
-        missing: families that groups leave out, see `left_out`.
+        missing: families that groups leave out, see `left_out`; or that the mix of a scenario leaves out.
         failover_s: the unit of time, if the run has a scenario.
 
     Raises:
@@ -137,6 +137,9 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
     if config.schedule:
         return _loaded(config, nodes, style.families, random)
     if scenario := scenario_in(config.nemesis):
+        scenario = scenario.without(
+            {*missing, *(name for name, each in FAMILIES.items() if each.nodes_min > len(nodes))}
+        )
         return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
     missing = {
         *missing,

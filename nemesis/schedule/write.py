@@ -17,6 +17,7 @@ def fault_table(step: Step) -> str:
     if when := step.when:
         keys |= {"when": when.moment, "pattern": when.pattern or None, "delay_ms": when.delay_ms or None}
         keys |= {"from": step.start_s, "until": round(latest_s(step), 6), "lasts": when.lasts_s}
+        keys |= {"fixed_end": when.fixed_end or None}
     else:
         keys |= {"at": step.start_s, "lasts": round(step.stop_s - step.start_s, 6)}
     return table("[[fault]]", keys | {"episode": step.episode or None, "params": step.params or None})

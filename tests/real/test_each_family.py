@@ -32,6 +32,7 @@ PARAMS = {
     "lose-answer": N2,
     "lose-request": N2,
     "membership": N2,
+    "oversleep": {"target": "leader", "nodes": ["leader"], "otherwise": "n1", "within_s": 3},
     "packets": ORDER | {"shape": "one", "delay_ms": 20},
     "partition": ORDER | {"shape": "one"},
     "pause": N2,
@@ -44,7 +45,7 @@ PARAMS = {
 }
 LIMITS_S = {"lag": 12}
 """The coordinator catches up with its usual calls, which a lag hits only in the last quarter of its wait."""
-ON_ETCD = {"admin": "etcd", "function-point": "etcd", "upgrade": "etcd:3.4.23 --upgrade-to 3.5.16"}
+ON_ETCD = {"admin": "etcd", "function-point": "etcd", "oversleep": "etcd", "upgrade": "etcd:3.4.23 --upgrade-to 3.5.16"}
 """The coordinator has no such operations, is no Go program, and has one version. etcd may get any verdict here."""
 
 

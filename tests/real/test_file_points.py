@@ -68,6 +68,18 @@ while True:
     open("new", "w").close()
     os.rename("new", "snapshot")
 """
+TWO_FILES = """
+import os, time
+def save(name, number):
+    with open(name + ".tmp", "w") as file:
+        file.write(str(number))
+    os.rename(name + ".tmp", name)
+for number in range(600):
+    for _ in range(120):
+        save("log", number)
+    time.sleep(0.6)
+    save("snapshot", number + 1)
+"""
 COPIER = """
 import os, socket, time
 os.makedirs("data/sub/")
@@ -116,11 +128,13 @@ A, B, C = (letter * 300 for letter in (b"a", b"b", b"c"))
 PATIENCE_S = 30
 
 
-async def struck(node: Node, action: str, nth: int, hold_ms: float = 10, program: str = WRITER) -> None:
+async def struck(
+    node: Node, action: str, nth: int, hold_ms: float = 10, program: str = WRITER, site: str = WRITE
+) -> None:
     """Start the writer on an empty node, and wait until it is held in a write."""
     await node.wipe()
     await node.file_points.watch("")
-    await node.file_points.arm(action, hold_ms, nth, WRITE, [], [])
+    await node.file_points.arm(action, hold_ms, nth, site, [], [])
     await node.start(["python3", "-ISc", program])
 
     async def is_held() -> bool:
@@ -159,6 +173,13 @@ async def every_action(_: Backend, nodes: Sequence[Node]) -> None:
     await struck(node, "kill", 3)
     hit, data, said = await outcome(node)
     assert (hit.site, hit.nth, data, said) == (WRITE, 3, A + B, b"")
+
+    await struck(node, "kill-after", 2, 500)
+    assert (await outcome(node))[1:] == (A + B, b"")
+
+    await struck(node, "kill", 9, site="all")
+    hit, data, said = await outcome(node)
+    assert (hit.site, hit.nth, data) == (WRITE, 2, A)
 
     await struck(node, "tear", 1)  # the first write lies in one sector
     hit, data, said = await outcome(node)
@@ -246,6 +267,26 @@ async def rare_work(_: Backend, nodes: Sequence[Node]) -> None:
 def test_a_crash_waits_for_work_that_is_rarer_than_the_fault_is_long(on_backend: Callable[..., Any]) -> None:
     """The stored schedule gets the longer wait, which a replay needs, too."""
     on_backend(rare_work, nodes=1, parts=["file_points"])
+
+
+async def between_two_files(_: Backend, nodes: Sequence[Node]) -> None:
+    (node,) = nodes
+    await node.start(["python3", "-ISc", TWO_FILES])
+
+    async def is_learned() -> bool:
+        site = (await node.file_points.sites()).get("rename of snapshot.tmp")
+        return bool(site and site.period_s)
+
+    await until(is_learned, "the snapshot has come twice", PATIENCE_S)
+    params = CrashPointParams("one", (node.name,), action="kill", hold_ms=500, within_s=PATIENCE_S)
+    decided = await CrashPoint(SimpleNamespace(nodes={node.name: node}, system=None), params).inject()
+    assert (decided["site"], decided["after"]) == ("rename of snapshot.tmp", True)
+    assert int(await node.read("snapshot")) == int(await node.read("log")) + 1
+
+
+def test_a_crash_strikes_just_after_a_rare_call(on_backend: Callable[..., Any]) -> None:
+    """Without any hint, although the calls that follow it are those of every ordinary write."""
+    on_backend(between_two_files, nodes=1, parts=["file_points"])
 
 
 @pytest.mark.netns

@@ -35,10 +35,16 @@ TOGETHER = (
 
 AT_POINTS = (
     ({"crash-point": ["n1"], "function-point": ["n2"]}, "TracerPid:\t[1-9]"),
+    ({"oversleep": NODES}, "TracerPid:\t[1-9]"),
     ({"lag": NODES}, "State:\tT"),
 )
 """Faults whose injection lasts, each with what /proc says of a server meanwhile."""
-LASTING = {"crash-point": {"site": "none"}, "function-point": {"site": "main.main"}, "lag": {"behind_s": 300}}
+LASTING = {
+    "crash-point": {"site": "none", "during": "work"},
+    "function-point": {"site": "main.main", "during": "work"},
+    "lag": {"behind_s": 300, "during": "work"},
+    "oversleep": {"site": "main.main"},
+}
 
 SEED = 4
 BEGIN_S, END_S = 1.0, 300.0
@@ -54,9 +60,9 @@ def run_with(faults: Mapping[str, list[str]], backend: str, folder: Path) -> Ite
         for number, (kind, nodes) in enumerate(faults.items())
     ]
     for step in steps:
-        step["params"] |= LASTING[step["kind"]] | {"during": "work"} if step["kind"] in LASTING else {}
+        step["params"] |= LASTING.get(step["kind"], {})
     (folder / "schedule.json").write_text(json.dumps({"steps": steps}))
-    system = "etcd" if "function-point" in faults else "coordinator"  # only a Go server has such points
+    system = "etcd" if {"function-point", "oversleep"} & {*faults} else "coordinator"  # these need a Go server
     words = [system, "--nodes", "3", "--backend", backend, "--rate", "100", "--time-limit", str(END_S + 10)]
     argv = [sys.executable, "-c", COMMAND, "run", *words, "--schedule", "schedule.json"]
     with (folder / "said").open("wb") as said:

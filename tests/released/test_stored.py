@@ -15,6 +15,7 @@ import tomllib
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -25,6 +26,7 @@ from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import pace
+from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.described import Described
 from kingslayer.nemesis.schedule import file as schedules
@@ -128,6 +130,8 @@ def by_the_clock(monkeypatch):
     monkeypatch.setattr("kingslayer.workloads.task_claim.LATE_REPORTS", ("complete",))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
+    monkeypatch.setattr(ReplicaWatch, "jobs", AsyncMock(side_effect=lambda **_: []))
+    monkeypatch.setattr(ReplicaWatch, "close", AsyncMock())
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)
     monkeypatch.setattr(pace, "FINAL_TIMEOUT_S", 0)
     monkeypatch.setattr(last_phase._Source, "_watch_progress", lambda *_: None)  # it wakes waiting clients

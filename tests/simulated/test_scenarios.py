@@ -16,7 +16,8 @@ from kingslayer.nemesis import scenarios
 from tests.unit.harness.silent import Silent
 from tests.wording import gives
 
-REAL_ONLY = [name for name in scenarios.FILES if "crash-point" in scenarios.shipped(name).families()]
+NOT_SIMULATED = {"crash-point", "oversleep", "admin"}
+REAL_ONLY = [name for name in scenarios.FILES if NOT_SIMULATED.intersection(scenarios.shipped(name).families())]
 OF_SERVICES = [name for name in scenarios.FILES if scenarios.shipped(name).facts.services]
 UNREACHED = """
 [scenario]
@@ -40,7 +41,7 @@ def play(store, name, bug="none", **values):
 @pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY + OF_SERVICES])
 def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
     """It has a fault of each family that the scenario names."""
-    result = play(tmp_path, name, time_limit=6.0)
+    result = play(tmp_path, name, time_limit=6.0, nodes=scenarios.shipped(name).facts.nodes_near(3))
     assert result.summary.verdict == "valid"
     assert {each.kind for each in result.history.faults} == {*scenarios.shipped(name).families()}
 
@@ -65,6 +66,22 @@ def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
     """With the settings of the suite."""
     result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=500.0, time_limit=10.0, seed=100)
     assert result.summary.verdict == "invalid"
+
+
+def test_a_dense_run_has_its_episodes_and_can_be_replayed(tmp_path):
+    """Without a time limit, the scenario gives their number. The stored schedule has the same faults."""
+    given = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 30.0, "nemesis": ("dense",)}
+    first = session.run(configure("coordinator", given), tmp_path, Silent())
+    stored = replace(first.record.config, schedule=str(first.folder.path / "schedule.json"))
+    assert first.record.schedule.steps[-1].episode == scenarios.shipped("dense").facts.episodes
+    assert sum(fault.verified for fault in first.history.faults) / first.history.faults[-1].end_ns * 60e9 >= 100
+    assert session.run(stored, tmp_path, Silent()).summary.ops == first.summary.ops
+
+
+def test_a_fault_with_a_fixed_end_is_healed_in_step_with_the_others(tmp_path):
+    """The voter comes back after the old leader, however early the election was."""
+    faults = play(tmp_path, "voter-dies-after-its-vote").history.faults
+    assert [fault.fault for fault in sorted(faults, key=lambda fault: fault.end_ns)][-3:] == [1, 4, 5]
 
 
 def test_each_episode_hits_the_node_that_leads_when_it_begins(tmp_path):

@@ -63,6 +63,8 @@ class Coordinator(MemberSystem):
         options={"bug": ("none", *BUGS), "entries": ("20000", "200", "20")},
         small={"entries": "20"},
         detects_damage=True,
+        available=True,
+        leader_lines=(r"leader in term (?P<term>\d+), leader: ",),
         bugs={name: bug.summary for name, bug in BUGS.items()},
         bug_facets={
             "watch-from-here": ("watch", "election"),

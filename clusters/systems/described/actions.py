@@ -15,6 +15,7 @@ from kingslayer.clusters.systems.described.members import Host, Members
 from kingslayer.clusters.systems.described.status import Status
 from kingslayer.clusters.systems.described.steps import Step, step_of
 from kingslayer.clusters.systems.described.tables import require_keys
+from kingslayer.clusters.systems.shared.answers import answers
 
 MOVE_LEADER: Final = "move-leader"
 NAMES: Final = ("snapshot", "compact", "defragment", MOVE_LEADER)
@@ -79,7 +80,7 @@ async def _move_leader(
 
 
 async def _leader(status: Status, nodes: list[Node]) -> Node | None:
-    """Return the node that says that it leads, if exactly one does."""
-    told = await asyncio.gather(*map(status.ask, nodes))
-    leading = [node for node, said in zip(nodes, told, strict=True) if said.role == "leader"]
+    """Return the node that says that it leads, if exactly one of those that answer does."""
+    told = await answers(status.ask, nodes)
+    leading = [node for node in nodes if node.name in told and told[node.name].role == "leader"]
     return leading[0] if len(leading) == 1 else None

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import PROTOCOLS
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
@@ -94,6 +94,7 @@ class _File(msgspec.Struct, kw_only=True):
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
     survives: list[str] = []
     detects_damage: bool = False
+    available: bool = False
     not_in_all: dict[str, str] = {}
     small: dict[str, str | int | float] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
@@ -224,6 +225,7 @@ def read_description(file: str) -> Description:
             )
     path = Path(file).absolute()
     server, client = table(top.server, ServerTable, f"{file}: [server]"), table(raw, ClientTable, f"{file}: [client]")
+    digest_lines = _take_digest_lines(top, file)
     features = take_features(requests, client.facets if client.program else (), file)
     found = Description(
         file=file,
@@ -231,7 +233,9 @@ def read_description(file: str) -> Description:
         name=top.name or default_name(file),
         version=top.version,
         defaults={name: str(values[0]) for name, values in listed.items()},
-        info=replace(_info(top, server, client, requests.get("register")), features=features),
+        info=replace(
+            _info(top, server, client, requests.get("register")), features=features, digest_lines=digest_lines
+        ),
         server=server,
         client=client,
         requests=requests,
@@ -279,12 +283,26 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
         cas_creates=not (is_table and register.get("create") is False),
         survives=tuple(top.survives),
         detects_damage=top.detects_damage,
+        available=top.available,
         not_in_all=top.not_in_all,
         log_excuses=server.log_excuses,
         leader_lines=server.leader_lines,
         stops_by_design=server.stops_by_design,
         is_described=True,
     )
+
+
+def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
+    """Remove the key `lines` from [digest] and return it. Without other keys, the nodes cannot be asked."""
+    if not (isinstance(top.digest, dict) and "lines" in top.digest):
+        return ()
+    lines, top.digest = top.digest.pop("lines"), top.digest or None
+    info = SystemInfo(digest_lines=[lines] if isinstance(lines, str) else lines)
+    try:
+        info.digest_patterns()
+    except ContractError as error:
+        raise UsageError(f"{file}: [digest] lines: {error.message}", error.hint) from None
+    return info.digest_lines
 
 
 def _check_patterns(patterns: Iterable[str], where: str) -> None:

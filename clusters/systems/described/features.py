@@ -42,9 +42,13 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
     found = {}
     for facet in (name for name in PARTS if name in requests or name in of_program):
         raw, where = requests.get(facet, {}), f"{file}: [client.{facet}]"
+        if facet == "register" and not (isinstance(raw, dict) and raw.keys() & {"delete", "has"}):
+            continue
         if isinstance(raw, dict) and "watch" in raw:
             raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
         known = [*functions_of(facet), *[SESSION] * (facet in WITH_SESSIONS), *Features.__struct_fields__]
+        if facet == "register":
+            known = [*functions_of(facet), "create", "has"]
         require_keys(raw, known, (), where)
         stated = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
         if raw or facet not in of_program:

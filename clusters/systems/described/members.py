@@ -196,7 +196,8 @@ class Members:
                 raise _Ended
             if loop.time() >= end_s:
                 break
-            await asyncio.sleep(POLL_S)
+            if len(reasons) == len(nodes):  # the first round is quick, to reach a leader that is about to step down
+                await asyncio.sleep(POLL_S)
         told = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
         hint = (
             "check the requests in [members]. kingslayer retries them, "

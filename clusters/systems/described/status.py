@@ -37,6 +37,7 @@ class _StatusTable(RequestTable, kw_only=True):
     role: str | None = None
     term: str | None = None
     leader: str | None = None
+    applied: str | None = None
     id: str | None = None
     roles: dict[str, Literal["leader", "follower", "candidate", "learner"]] = msgspec.field(default_factory=dict)
     atomic: bool = False
@@ -71,7 +72,7 @@ class Status:
                 f"{where} has atomic = true, but no `term`",
                 'give the location of the term in the response, as in term = "/term"',
             )
-        texts = {"role": given.role, "term": given.term, "leader": given.leader}
+        texts = {"role": given.role, "term": given.term, "leader": given.leader, "applied": given.applied}
         templates.check(given.id, known, f"{where} id")
         if given.id is not None and given.id.startswith("/"):
             texts["id"] = given.id
@@ -119,20 +120,24 @@ class Status:
         said = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
         if "id" in said:
             self._names[str(said["id"])] = node.name
-        try:
-            term = msgspec.convert(said.get("term"), int | None, strict=False)
-        except msgspec.ValidationError:
-            raise ContractError(
-                f"{self.where} term: the term {shown(said['term'])} is not an integer",
-                "check that `term` gives the location of the term in the response",
-            ) from None
+        term, applied = self._integer(said, "term", "term"), self._integer(said, "applied", "applied index")
         leader = self.name_of(said.get("leader"))
         role = self._role(said.get("role"))
         if role == "leader" and leader is None and said.get("leader") not in (None, "", 0, -1) and not self._has_warned:
             self._has_warned = True
             what = f"{self.where} id: {node.name} leads, and calls the leader {shown(said['leader'])}"
             logging.getLogger(__name__).warning("warning: %s, which is not the id of any node", what)
-        return NodeStatus(role, term, leader, atomic=self._table.atomic)
+        return NodeStatus(role, term, leader, applied, atomic=self._table.atomic)
+
+    def _integer(self, said: Mapping[str, Any], key: str, what: str) -> int | None:
+        try:
+            number: int | None = msgspec.convert(said.get(key), int | None, strict=False)
+        except msgspec.ValidationError:
+            raise ContractError(
+                f"{self.where} {key}: the {what} {shown(said[key])} is not an integer",
+                f"check that `{key}` gives the location of the {what} in the response",
+            ) from None
+        return number
 
     @property
     def has_ids(self) -> bool:

@@ -12,6 +12,7 @@ import msgspec
 
 from kingslayer.api.errors import OpError
 from kingslayer.api.protocols import FacetFactory, Node
+from kingslayer.clusters.systems.shared.answers import answers
 
 _ANY_KEY: Final = "AA=="
 ENTRIES_UNDER_WAY: Final = 600
@@ -68,11 +69,14 @@ async def snapshot(etcd: Etcd, node: Node) -> dict[str, Any]:
 async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
     """Make this node the leader; if it leads already, another one."""
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
-    told = await asyncio.gather(*(_ask(etcd, each, "maintenance/status") for each in nodes))
-    by_id = {status["header"]["member_id"]: each for each, status in zip(nodes, told, strict=True)}
-    if (leader := by_id.pop(told[0].get("leader"), None)) is None:
+    told = await answers(lambda each: _ask(etcd, each, "maintenance/status"), nodes)
+    leading = [name for name, status in told.items() if status.get("leader") == status["header"]["member_id"]]
+    if (leader := next((each for each in nodes if each.name in leading), None)) is None:
         raise OSError("there is no leader to transfer the leadership from")
-    member, successor = next(iter(by_id.items()))
+    successor = next(each for each in nodes if each is not leader)
+    members = (await _ask(etcd, leader, "cluster/member/list"))["members"]
+    if (member := next((each["ID"] for each in members if each.get("name") == successor.name), None)) is None:
+        raise OSError(f"{successor.name} is not a member")
     await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=member)
     if (await _ask(etcd, successor, "maintenance/status")).get("leader") != member:
         raise OSError(f"{successor.name} is not the leader after the leadership was transferred to it")

@@ -98,6 +98,8 @@ class Etcd(MemberChanges, UpgradeSystem):
             "settings": (*SETTINGS, SMALL),
         },
         small={"settings": SMALL},
+        available=True,
+        leader_lines=(r" became leader at term (?P<term>\d+)",),
         log_excuses=(
             f"^panic: ({_LOGGED})",
             "error validating peerURLs",

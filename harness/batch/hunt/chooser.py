@@ -27,7 +27,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
-from kingslayer.harness.subjects.cluster.scenario import why_unfit
+from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unfit
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import FAMILIES, family, scenarios
@@ -144,9 +144,12 @@ class Chooser:
 
     def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
         """Return the scenarios that the user named, and the built-in ones that suit the system and the faults."""
-        nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
+        usual = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
+        impossible = self._session.impossible(replace(self.base, nodes=usual)) if self._session else {}
         found = {}
-        for name, each in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
+        for name, whole in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
+            each = whole.without(unmixed(self._system, impossible))
+            nodes = each.facts.nodes_near(usual) if "nodes" in self._varied else usual
             if name in named or {*each.families()} <= {*self.families}:
                 why = why_unfit(each, self._system, nodes, each.facts.workloads, {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
@@ -234,8 +237,9 @@ class Chooser:
         """Return the turns of one round: each scenario, each family, and each applicable regression recipe."""
         data, general = swarm(), self._for_system(swarm().general)
         turns = [
-            _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads}))
+            _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads, "small": [each.facts.small]}))
             for name, each in self.scenarios.items()
+            for _ in range(data.turns.get(name, 1))
         ]
         turns += (_Turn(name, general) for name in _by_turns(self.families))
         for recipe in (self._for_system(data.general.but(regression)) for regression in data.regressions):

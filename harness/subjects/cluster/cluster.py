@@ -39,6 +39,7 @@ from kingslayer.api.protocols import (
     NodeDigest,
     NodeStatus,
     System,
+    Traffic,
 )
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.remote_node import RemoteNode
@@ -93,6 +94,7 @@ class Cluster:
         self.parts: Collection[str] = ()
         self.only_leader_is_ready = False
         self.guessed_leader: str | None = None
+        self.traffic = Traffic()
         self.mistakes: set[str] = set()
         self._hosts = Hosts()
         self._first_digests: dict[str, NodeDigest] = {}
@@ -140,7 +142,7 @@ class Cluster:
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
         self._first_digests, self.only_leader_is_ready = {}, False
-        self.guessed_leader = None
+        self.guessed_leader, self.traffic = None, Traffic()
         self.outage = ""
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes

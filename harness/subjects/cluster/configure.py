@@ -15,7 +15,7 @@ from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.harness.subjects.cluster.registry import node_count, nodes_min, split_system
 from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import expand
 from kingslayer.options.config import ADAPTABLE, OPTIONS, RunConfig
@@ -56,7 +56,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     elif "nodes" not in values:
         config = replace(config, nodes=max(config.nodes, nodes_min(name)))
     if scenario := scenario_in(config.nemesis):
-        config = suited(config)
+        config = suited(config) if "nodes" in values else resized(suited(config), scenario)
         config = config if "workload" in values else replace(config, workload=scenario.facts.workloads[0])
     has_file = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
     if config.upgrade_to and not has_file:
@@ -65,6 +65,14 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         is_dealt = config.nemesis and not has_file and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
         config = replace(config, interval_s=in_turn_s(config) if is_dealt else workloads.interval_s(config.workload))
     return config
+
+
+def resized(config: RunConfig, scenario: Scenario) -> RunConfig:
+    """Return a configuration with as many nodes as a scenario takes, if the cluster can have that many."""
+    count = scenario.facts.nodes_near(config.nodes)
+    if count == config.nodes or config.hosts or node_count(config.system) or count < nodes_min(config.system):
+        return config
+    return replace(config, nodes=count)
 
 
 def left_open(given: Container[str]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from kingslayer import workloads
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.progress import Progress
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.harness.run.judge import Criteria
@@ -28,9 +29,24 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         omitted = [Omissions(chosen.facets[0], features)] if features else []
         progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
-        return (*chosen.checkers(), *omitted, *of_every_run(record), progress, *_of_scenario(record))
+        return (
+            *chosen.checkers(),
+            *omitted,
+            *of_every_run(record),
+            progress,
+            *_availability(record, chosen),
+            *_of_scenario(record),
+        )
 
     return Criteria(checkers)
+
+
+def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
+    """After a failover, a correct service may grant nothing until the old leases have expired."""
+    if (expected := record.expected) is None:
+        return []
+    is_promised = expected.available and workloads.EXPIRING.isdisjoint(workload.facets)
+    return [Availability([*record.nodes], traits_of(workload).stores, expected.failover_s, is_promised)]
 
 
 def _of_scenario(record: RunRecord) -> list[Checker]:

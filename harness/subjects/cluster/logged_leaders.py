@@ -34,9 +34,17 @@ class LoggedLeaders:
         Raises:
             ContractError: a pattern has matched a term that is not a number.
         """
+        return self.leaders_in(await self.new_text())
+
+    async def new_text(self) -> list[tuple[str, str]]:
+        """Return the node and the new lines of each log."""
         texts = await asyncio.gather(*(tail.read() for _, tail, _ in self._logs))
+        return [(name, text) for (name, _, _), text in zip(self._logs, texts, strict=True)]
+
+    def leaders_in(self, texts: Sequence[tuple[str, str]]) -> list[Elected]:
+        """Do what `read` does, with the result of `new_text`."""
         found = []
-        for (name, _, lines), text in zip(self._logs, texts, strict=True):
+        for (name, _, lines), (_, text) in zip(self._logs, texts, strict=True):
             try:
                 for line in lines.read(text):
                     if leader := name if line.leader == line.node else node_named(line.leader, self._nodes.values()):

@@ -28,7 +28,7 @@ from kingslayer.harness.subjects.cluster import recovery
 from kingslayer.harness.subjects.cluster.baseline import SLOW_S, Meter
 from kingslayer.harness.subjects.cluster.canaries import Canaries
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.history.op import RUN, WAIT, Call
+from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
@@ -68,6 +68,7 @@ class Pace:
         canaries: Canaries | None,
     ) -> None:
         self.config, self.gates = config, Gates.of(schedule, config.time_limit_s)
+        self.traffic = cluster.traffic
         self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts
         self._run, self._cluster, self._workload, self._canaries = run, cluster, workload, canaries
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
@@ -159,6 +160,8 @@ class Pace:
         for step in steps:
             while step.fault not in self.gates.over:
                 await asyncio.sleep(POLL_S)
+        while CATCH_UP in self.traffic.stops:
+            await asyncio.sleep(POLL_S)
 
     async def _restarted(self, name: str) -> None:
         node, end_s = self._cluster.nodes[name], self._now_s() + RESTART_S
@@ -267,7 +270,10 @@ class _PacedSource(Source):
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         if now_ns >= end_ns or context.worker >= config.concurrency:
             return None
+        if pace.traffic.stops:
+            return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
         if config.rate != self._rate:
             self._throttle(config)
         found = self._source.next(context)
+        pace.traffic.calls += type(found) is Call
         return Wait(end_ns, found.early) if type(found) is Wait and found.until_ns > end_ns else found

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kingslayer.api.capabilities import services_of
+from kingslayer.api.capabilities import actions_of, services_of
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.findings import verdict_of
@@ -24,11 +24,11 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import GUESS, STATUS, TURN
 from kingslayer.history.verdict import Verdict
-from kingslayer.nemesis import family
+from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, UNSEEN
-from kingslayer.nemesis.schedule.run_plan import plan_run
+from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 
 MARGIN: Final = 1.5
@@ -52,7 +52,7 @@ OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 
 def suited(config: RunConfig) -> RunConfig:
     """Return a configuration with the system's small settings if it has a scenario. Options that were given stay."""
-    if not scenario_in(config.nemesis):
+    if not (scenario := scenario_in(config.nemesis)) or not scenario.facts.small:
         return config
     return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
 
@@ -75,12 +75,23 @@ def concerns(scenario: Scenario, system: System) -> bool:
     return not scenario.facts.services or bool(services_of(system))
 
 
+def unmixed(system: System, impossible: Collection[str]) -> set[str]:
+    """Return the families that a mix leaves out: those that are impossible, or that the system does not survive."""
+    return {*impossible, *(FAMILIES.keys() - (info_of(system).survives or FAMILIES))}
+
+
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
     """Return why a scenario cannot be played, even if a user asks for it; empty if it can. See `why_unfit`."""
     if not concerns(scenario, system):
         return "it needs a service that the nodes share, such as a database"
     if nodes < scenario.facts.nodes_min:
         return f"it needs at least {scenario.facts.nodes_min} nodes"
+    if scenario.facts.even and nodes % 2:
+        return "it needs an even number of nodes"
+    scenario = scenario.without(unmixed(system, impossible))
+    for wanted in (fault.params.get("actions") for fault in scenario.faults if actions_of(system)):
+        if isinstance(wanted, list) and actions_of(system).keys().isdisjoint(map(str, wanted)):
+            return f"it needs the admin action {' or '.join(map(str, wanted))}"
     return next(
         (f"it needs the fault `{name}`: {impossible[name]}" for name in scenario.families() if name in impossible), ""
     )
@@ -99,6 +110,7 @@ def why_unfit(
         impossible: the reason for each family of faults that cannot come.
     """
     info, facts = info_of(system), scenario.facts
+    scenario = scenario.without(unmixed(system, impossible))
     if facts.consensus and services_of(system) and not (isinstance(system, HasStatus) or info.leader_lines):
         return "it is about a leader or a replicated log, and these nodes share a service and report no leader"
     if nodes < facts.nodes_min:
@@ -106,7 +118,7 @@ def why_unfit(
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
-        if info.survives and name not in info.survives:
+        if info.survives and name not in (*info.survives, "idle"):
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
     damages = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
@@ -153,13 +165,19 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
 
 
 async def timed(
-    config: RunConfig, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
+    config: RunConfig, draft: Schedule, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
 ) -> tuple[RunConfig, Schedule, float]:
-    """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds."""
+    """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds.
+
+    Args:
+        draft: the plan from before the boot. The nodes are equipped for its families.
+    """
     measured_s = None if facts.services else await measure_failover(cluster, guess)
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
     failover_s = round(max(failover_s, FAILOVER_S_MIN, facts.least_failover_s) * (config.stretch or 1), 2)
-    schedule = plan_run(config, failover_s=failover_s)
+    if facts.episodes and "time_limit" in config.adapts and not config.schedule:
+        config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, failover_s))
+    schedule = _replanned(config, draft, failover_s)
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
         least_s = 0.01 if is_simulated(config) else OP_TIMEOUT_S_MIN
         config = replace(config, op_timeout_s=max(least_s, round(facts.op_timeout * failover_s, 2)))
@@ -167,14 +185,22 @@ async def timed(
     return replace(config, time_limit_s=max(config.time_limit_s, end_s)), schedule, failover_s
 
 
-def for_each_node(
-    config: RunConfig, schedule: Schedule, facts: ScenarioSpec, failover_s: float
-) -> tuple[RunConfig, Schedule]:
+def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
     """Return what `timed` has returned, but with at least as many episodes as there are nodes."""
-    first_s = max(step.stop_s for step in schedule.steps if step.episode == 1)
-    end_s = first_s + (config.nodes - 1) * (first_s - LEAD_S + facts.rest * failover_s)
-    config = replace(config, time_limit_s=max(config.time_limit_s, round(end_s + 0.1, 1)))
-    return config, plan_run(config, failover_s=failover_s)
+    needed_s = _time_for(config.nodes, config, schedule, failover_s)
+    config = replace(config, time_limit_s=max(config.time_limit_s, needed_s))
+    return config, _replanned(config, schedule, failover_s)
+
+
+def _replanned(config: RunConfig, draft: Schedule, failover_s: float) -> Schedule:
+    return plan_run(config, FAMILIES.keys() - families_of(draft), failover_s=failover_s)
+
+
+def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: float) -> float:
+    """Return the time limit that has room for this many episodes."""
+    while (steps := _replanned(config, draft, failover_s).steps)[-1].episode < episodes:
+        config = replace(config, time_limit_s=2 * config.time_limit_s + LEAD_S)
+    return round(max(step.stop_s for step in steps if step.episode <= episodes) + 0.1, 1)
 
 
 @dataclass(frozen=True)

@@ -35,7 +35,7 @@ from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import find_system, missing_client, obtainable, system_of
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.scenario import why_unplayable
+from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unplayable
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.team_facets import KINDS, facet_factory
 from kingslayer.nemesis import FAMILIES, parts_for
@@ -184,7 +184,8 @@ class Session:
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
         """Return the schedule of a run. It tells and raises as `prepare` does."""
         missing = self.left_out(config)
-        schedule = plan_run(config, missing)
+        is_scenario = scenario_in(config.nemesis) is not None
+        schedule = plan_run(config, unmixed(self.system, self.impossible(config)) if is_scenario else missing)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
         _tell_faults(config, schedule, missing, self.system, observer)

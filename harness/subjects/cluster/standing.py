@@ -160,6 +160,11 @@ class StandingCluster:
 
         return self.wait(whole())
 
+    def restore_size(self) -> None:
+        """Go back to the usual number of machines, after a run that had another number."""
+        if self._cluster.names != (names := self._config.node_names()):
+            self.wait(self._equip(names, self._parts, Stop()))
+
     def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
         """Return the parts that the nodes get for these faults. Further parts would slow the servers.
 

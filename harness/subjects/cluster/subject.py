@@ -32,11 +32,13 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.criteria import criteria
 from kingslayer.harness.subjects.cluster.features import features_of
 from kingslayer.harness.subjects.cluster.pace import Pace
+from kingslayer.harness.subjects.cluster.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.scenario import for_each_node, timed
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, STATUS
 from kingslayer.history.verdict import Summary
+from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_servers
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
@@ -67,6 +69,8 @@ class ClusterSubject(Subject):
     def __init__(self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule) -> None:
         self.config, self.schedule = config, schedule
         self._cluster, self._workload = cluster, workload
+        self._replicas: ReplicaWatch | None = None
+        self._failover_s = cluster.info.failover_s
         self._if_aimed: tuple[float, int] | None = None
 
     def name(self) -> str:
@@ -84,7 +88,8 @@ class ClusterSubject(Subject):
             await unless(run.stop, features_of(cluster, self.config, self._workload)) if cluster.info.features else None
         )
         if self._features:
-            self._workload = workloads.make(self.config.workload, self.config.options, self._features)
+            without_cas = {} if cluster.info.has_cas else {"cas": "no"}
+            self._workload = workloads.make(self.config.workload, self.config.options | without_cas, self._features)
         played = scenario_in(self.config.nemesis)
         self._aim = Aim(run, cluster, played, self.schedule)
         await self._aim.look()
@@ -113,6 +118,8 @@ class ClusterSubject(Subject):
         if self._faults is not None:
             self.schedule = self._faults.followed(self.schedule)
         with run.stop.on_error():
+            if self._replicas:
+                await run.briefly(self._replicas.close())
             await run.briefly(node_checks.store_sites(cluster, run.folder))
             await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
             await run.briefly(node_checks.record_ends(cluster, run.recorder))
@@ -123,12 +130,13 @@ class ClusterSubject(Subject):
 
     async def _time(self, run: Run, played: Scenario) -> None:
         """Plan a scenario in this cluster's failovers. While the leader is unknown, each node gets an episode."""
-        planned = timed(self.config, played.facts, self._cluster, self._aim.guess)
+        planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s = await unless(run.stop, planned)
+        self._failover_s = max(self._failover_s, failover_s)
         run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
         if self._aim.is_blind and played.aims_at_leader() and not self.config.schedule:
             self._if_aimed = self.config.time_limit_s, len(self.schedule.steps)
-            self.config, self.schedule = for_each_node(self.config, self.schedule, played.facts, failover_s)
+            self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
 
     def _shorten(self, run: Run, done: int) -> float | None:
         """Drop the episodes that only an unknown leader needs, if they come next. Return the new time limit then."""
@@ -149,6 +157,9 @@ class ClusterSubject(Subject):
             why_no_canary=traits_of(self._workload).why_no_canary,
             scenario=msgspec.to_builtins(played.facts) if played else None,
             features=self._features,
+            logged_digests=bool(self._cluster.info.digest_lines),
+            available=self._cluster.info.available,
+            failover_s=self._failover_s,
         )
 
     def _may_have(self, effect: Effect) -> bool:
@@ -177,7 +188,9 @@ class ClusterSubject(Subject):
         await recovery.look(cluster, run.recorder, run.observer.warn)
         needs_processes = any(nemesis.FAMILIES[step.kind].needs_client_processes for step in self.schedule.steps)
         await cluster.start_clients(self.config.client_processes or needs_processes * CLIENT_PROCESSES, self.config)
-        jobs = [self._watch(name, run.recorder) for name in cluster.names if cluster.has_status]
+        self._replicas = ReplicaWatch(run, cluster, self.config, self._faults, traits_of(self._workload).canary)
+        jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
+        jobs += [self._watch(name, run.recorder) for name in cluster.names if cluster.has_status]
         jobs += [node.lost() for node in cluster.nodes.values()]
         jobs += [node_checks.watch_service(cluster, name) for name in cluster.services]
         return jobs + [process.lost() for process in cluster.clients.values()]
@@ -261,6 +274,8 @@ class ClusterSubject(Subject):
         patience_s = RECOVER_S + (0.0 if faults is None else faults.longest_s)
         healed = faults is None or not faults.active()
         late = await unless(run.stop, recovery.recover(cluster, recorder, patience_s, healed, run.observer.phase))
+        if self._replicas and not late:
+            await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.read_back())
         timeout_s = self._pace.begin_last_phase(drive)
         final = drive.last_phase(self._workload.final(), FINAL_S, stuck_after_s(self._workload))

@@ -81,6 +81,13 @@ class Register(Facet, Protocol):
         """
 
 
+class Deletes(Protocol):
+    """The optional part `delete` of the facet "register"."""
+
+    async def delete(self, key: Any) -> None:
+        """Remove the key, so that its value is None again."""
+
+
 class Lock(Facet, Protocol):
     """Facet "lock": locks that one client holds at a time, and that end by themselves after a time to live."""
 
@@ -346,7 +353,7 @@ PROTOCOLS: Final[Mapping[str, type]] = {
 }
 """The protocols of the facets, by name."""
 
-_ADDITIONS: Final[Mapping[str, type]] = {"tasks": Heartbeats}
+_ADDITIONS: Final[Mapping[str, type]] = {"register": Deletes, "tasks": Heartbeats}
 
 
 def functions_of(facet: str) -> dict[str, FunctionType]:

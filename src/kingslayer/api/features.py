@@ -8,6 +8,7 @@ from typing import Final, Literal
 import msgspec
 
 PARTS: Final[Mapping[str, Mapping[str, str]]] = {
+    "register": {"delete": "a deleted key stays deleted"},
     "lock": {
         "try_acquire": "a request that never waits",
         "extend": "an extension keeps the lock for another time to live",
@@ -58,7 +59,7 @@ PROMISES: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """By facet, what every service is held to unless `without` names it."""
 
-ON_REQUEST: Final = frozenset(("heartbeat", "server_ids"))
+ON_REQUEST: Final = frozenset(("delete", "heartbeat", "server_ids"))
 """The parts that a service has only if `has` names them."""
 ENDS: Final = ("ttl", "connection", "session", "never")
 _NEEDS: Final = {"results": "status", "offer": "epochs", "steal": "epochs"}
@@ -69,7 +70,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a service offers beyond the core of one facet. `"extend" in features` asks for a part.
 
     Attributes:
-        has: its optional parts. By default it has all but `heartbeat` and `server_ids`.
+        has: its optional parts. By default it has all but `delete`, `heartbeat` and `server_ids`.
         without: the parts that it lacks, and the promises that it does not make.
         ends: what ends a hold that nobody gives back: "ttl" (the default), "connection", "session", or several of
             these; or "never".

@@ -344,6 +344,7 @@ class Site(msgspec.Struct, frozen=True):
         hits: how many of the visits were held.
         actions: for which they were held.
         period_s: how often a running server comes back to it, if it is a rare call; else 0.
+        per_period: how many visits it then makes.
     """
 
     visits: int
@@ -351,6 +352,7 @@ class Site(msgspec.Struct, frozen=True):
     hits: int
     actions: frozenset[str] = frozenset()
     period_s: float = 0.0
+    per_period: int = 0
 
 
 class Hit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -389,10 +391,11 @@ class Points(Protocol):
 
         Args:
             action: "delay" lets the thread go on, "fail" ends its call with EIO, and "tear" writes a part of its data
-                and kills the server. Any other action kills the server.
+                and kills the server. Any other action kills the server. If it ends in "-after", a system call and the
+                flushes that follow it are carried out, and all later changes to files are held instead.
             hold_ms: the time from the visit to the action.
             nth: with a site, its nth visit is held. Otherwise the first visit to the nth different site.
-            site: the only one that is armed; empty for all.
+            site: the only one that is armed; empty for all. With "all", the visits to all sites count together.
             but: sites that are not armed.
             after: the usual sites, if any. Nothing counts before a visit to another one, and after the first visit to
                 each other one, all sites count again.
@@ -417,6 +420,9 @@ class FunctionPoints(Points, Protocol):
 
     async def count(self, pattern: str) -> int | None:
         """Return how many functions of the server match a pattern; None if it is not a Go program, or dead."""
+
+    async def wake(self) -> None:
+        """End a delay before its time, and disarm."""
 
 
 # --- all parts -------------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -211,8 +212,25 @@ class NodeGroup(Protocol[N]):
         """Start the process of a dead node again, with its data."""
 
 
+@dataclass
+class Traffic:
+    """The switch that stops the clients of a run.
+
+    Attributes:
+        stops: the reasons for which they begin no operation now.
+        calls: how many operations they have begun.
+    """
+
+    stops: set[str] = field(default_factory=set)
+    calls: int = 0
+
+
 class Cluster(NodeGroup[Node], Protocol):
     """A running cluster, as faults see it."""
+
+    @property
+    def traffic(self) -> Traffic:
+        """The switch that stops the clients."""
 
     @property
     def system(self) -> System:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
 from inspect import getattr_static
@@ -33,6 +35,9 @@ class SystemInfo:
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
         detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
             the suite damage it.
+        digest_lines: regular expressions for log lines with an index, the group `at`, and a checksum of the data at
+            that index, the group `digest`.
+        available: whether a healthy, connected majority must serve while the other nodes are dead or cut off.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
@@ -69,6 +74,23 @@ class SystemInfo:
     sparse_digests: bool = False
     leader_lines: Sequence[str] = ()
     features: Mapping[str, Features] = field(default_factory=dict)
+    digest_lines: Sequence[str] = ()
+    available: bool = False
+
+    def digest_patterns(self) -> list[re.Pattern[str]]:
+        """Return `digest_lines`, compiled.
+
+        Raises:
+            ContractError: one is wrong.
+        """
+        with suppress(re.error, TypeError):
+            patterns = [re.compile(line) for line in self.digest_lines]
+            if all(pattern.groupindex.keys() >= {"at", "digest"} for pattern in patterns):
+                return patterns
+        hint = r"write a list such as ['applied (?P<at>\d+) hash (?P<digest>\w+)']"
+        raise ContractError(
+            "each pattern for logged digests must be a regular expression with the groups `at` and `digest`", hint
+        )
 
     def features_of(self, facet: str) -> Features:
         """Return the features of a facet, such as "lock" or "lock=recipe".
@@ -101,7 +123,7 @@ class SystemInfo:
 _FIELDS: Final = tuple(
     each.name
     for each in fields(SystemInfo)
-    if each.name not in ("small", "detects_damage", "sparse_digests", "features")
+    if each.name not in ("small", "detects_damage", "sparse_digests", "features", "digest_lines", "available")
 )
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 

@@ -11,7 +11,7 @@ import msgspec
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.history.history import History
-from kingslayer.history.op import STATUS, Op
+from kingslayer.history.op import ELECTED, STATUS, Op
 
 CAMPAIGN: Final = "campaign"
 RENEW: Final = "renew"
@@ -145,6 +145,27 @@ def of_nodes(told: Iterable[Status]) -> list[Sighting]:
     return found
 
 
+class _Logged(msgspec.Struct):
+    term: int
+    leader: str
+    line: int
+
+
+def of_logs(history: History) -> list[Sighting]:
+    """Return the leaders that the nodes logged during a run.
+
+    Raises:
+        HistoryError: an event is malformed.
+    """
+    lines = ((op, op.node or "", history.value(op, _Logged)) for op in history.non_client_events if op.f == ELECTED)
+    return [
+        Sighting(
+            op.key, said.term, said.leader, node, said.leader == node, ELECTED, 0, op.time, (op,), f"line {said.line}"
+        )
+        for op, node, said in lines
+    ]
+
+
 class _Answer(msgspec.Struct):
     """The leader and its term in an answer of an election; the term is null if the service has none."""
 
@@ -199,7 +220,11 @@ def term_leaders(history: History) -> tuple[TermLeader, ...]:
     seen: dict[tuple[str, int, str], list[Sighting]] = {}
     # without any campaign, a watch belongs to another workload
     elections = of_clients(history) if CAMPAIGN in history.columns.fs else []
-    for sighting in (*of_nodes(statuses(history)), *(each for each in elections if each.term != UNNUMBERED)):
+    for sighting in (
+        *of_nodes(statuses(history)),
+        *of_logs(history),
+        *(each for each in elections if each.term != UNNUMBERED),
+    ):
         place = "" if sighting.election is None else repr(sighting.election)
         seen.setdefault((place, sighting.term, sighting.leader), []).append(sighting)
     return tuple(

@@ -59,7 +59,20 @@ harness or of the user's code failed, `error` says which, and the value has the 
 the harness was killed."""
 
 DIGEST = "digest"
-"""`f` of the events with a digest of a node's data, after the clients are done. Their process is `digest:<node>`."""
+"""`f` of the events with a digest of a node's data. Their process is `digest:<node>`. Without a key, the node was asked
+after the clients were done. The key "asked" or "logged" marks a difference that was found during the run."""
+
+COMPARED = "compared"
+"""`f` of the event that counts, by node, the digests that agreed with another node's during the run."""
+
+APPLIED = "applied"
+"""`f` of the events with a node's applied index, if no status has it. Their process is `applied:<node>`."""
+
+CATCH_UP = "catch-up"
+"""`f` of the waits for a replica while the clients are stopped. Their process is `catch-up:<node>`."""
+
+ELECTED = "elected"
+"""`f` of the events with the leader and the term in a line of a node's log. Their process is `elected:<node>`."""
 
 CONDITION = "condition"
 """`f` of the events that compare a node's condition before and after faults. Their process is `condition:<node>`."""

@@ -286,12 +286,14 @@ class When(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
         pattern: regular expression for a new line in a node's log; only for the moment "log line".
         delay_ms: time from the moment to the injection.
         lasts_s: time from the injection to the heal.
+        fixed_end: heal at the end of the step instead, however early the moment comes.
     """
 
     moment: str
     pattern: str = ""
     delay_ms: float = 0.0
     lasts_s: float
+    fixed_end: bool = False
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -341,6 +343,9 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         why_no_canary: the reason, if the workload needs that and cannot have it.
         scenario: the table [scenario] of the run's scenario, if it has one.
         features: of the workload's facet, if the system states any.
+        logged_digests: whether the nodes log their digests.
+        available: as in SystemInfo.
+        failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
     """
 
     logs: tuple[str, ...] = ()
@@ -351,6 +356,9 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     why_no_canary: str = ""
     scenario: dict[str, Any] | None = None
     features: Features | None = None
+    logged_digests: bool = False
+    available: bool = False
+    failover_s: float = 0.0
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

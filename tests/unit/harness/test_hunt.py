@@ -104,7 +104,7 @@ def test_all_workloads_scenarios_and_families_have_their_turn():
     timed = [[step for step in each.steps if not step.when] for each in swarms]
     assert any(one.stop_s > other.start_s for steps in timed for one, other in pairwise(steps))
     assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "200")}
-    assert {each.nodes for each in configs} == {1, 3, 5}
+    assert {each.nodes for each in configs} == {1, 3, 4, 5}
     assert chosen(given, 3) == configs[:3]
 
 
@@ -115,7 +115,7 @@ def test_all_workloads_scenarios_and_families_have_their_turn():
         (("pause",), {}, OF_PAUSES, ["pause"]),
         (("pause", "blackout"), {}, ["blackout", *OF_PAUSES], ["pause"]),
         (("pause",), {"nodes": 1}, ["leases-under-pauses"], ["pause"]),
-        (("partition",), {"nodes": 2}, ["leader-in-minority"], ["partition"]),
+        (("partition",), {"nodes": 2}, ["even-split", "leader-in-minority"], ["partition"]),
         (("mine.toml",), {}, ["mine.toml"], []),
     ],
 )
@@ -135,7 +135,7 @@ def test_a_scenario_gets_its_workloads_and_small_settings():
     assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {
         ("20", RunConfig(system="").op_timeout_s)
     }
-    assert {each.nodes for each in configs} == {3, 5}
+    assert {each.nodes for each in configs} == {3, 4, 5}
 
 
 def test_each_regression_names_its_bugs_and_only_what_exists():
@@ -143,7 +143,7 @@ def test_each_regression_names_its_bugs_and_only_what_exists():
     recipes = [swarm().general.but(each) for each in swarm().regressions]
     assert all(each.bugs and each.faults for each in recipes)
     assert {name for each in recipes for name in each.faults} <= {*FAMILIES}
-    names = {name for each in recipes for name in each.workloads} | ({*swarm().turns} - {*FAMILIES})
+    names = {name for each in recipes for name in each.workloads} | ({*swarm().turns} - {*FAMILIES, *scenarios.FILES})
     assert all(workloads.find(name) for name in names)
 
 
@@ -172,7 +172,7 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
     """A system that names the faults that it survives gets no others, unless the user asks."""
     monkeypatch.setattr(find_system("memory"), "failover_s", 30, raising=False)
     monkeypatch.setattr(find_system("memory"), "survives", ("pause",), raising=False)
-    steps = [step for each in chosen(Hunt("memory"), 40) if each.schedule for step in plan_run(each).steps]
+    steps = [step for each in chosen(Hunt("memory"), 80) if each.schedule for step in plan_run(each).steps]
     assert {step.kind for step in steps} == {"pause"}
     assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
     assert Chooser(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).families == ["kill"]

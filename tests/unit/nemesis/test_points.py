@@ -63,12 +63,28 @@ def test_a_crash_waits_once_for_each_site_of_a_repeated_work():
         "rename of snapshot": Site(2, 0, 1, frozenset({"delay"}), period_s=4),
         "truncate of hourly": Site(2, 0, 0, period_s=3600),
     }
-    assert (awaited(sites, "delay", ""), awaited(sites, "tear", "")) == ("", "")
+    assert (awaited(sites, "delay", ""), awaited(sites, "tear", "")) == (None, None)
     order = []
-    while site := awaited(sites, "power", ""):
-        order.append(site)
+    while turn := awaited(sites, "power", ""):
+        order.append(site := turn.site)
         sites[site] = replace(sites[site], actions=frozenset({"kill"}))
     assert order == ["rename of snapshot", "fsync of snapshot"]
+
+
+def test_crashes_sweep_both_sides_of_each_call_of_a_repeated_work():
+    """Also the later calls at one site. Then nothing is awaited any more."""
+    site, turns = Site(6, 0, 0, period_s=1, per_period=3), []
+    while turn := awaited({"fsync of snapshot": site}, "kill", "", (True, False)):
+        turns.append((turn.nth, turn.is_after))
+        site = replace(site, hits=site.hits + 1, actions=site.actions | {"kill-after" if turn.is_after else "kill"})
+    assert sorted(turns) == [(nth, is_after) for nth in (1, 2, 3) for is_after in (False, True)]
+
+
+def test_no_crash_waits_long_while_frequent_snapshots_have_spared_sites():
+    """Those cost no wait."""
+    sites = {"rename of snapshot": Site(300, 1, 1, frozenset({"kill"})), "truncate of db": Site(3, 0, 0, period_s=8)}
+    assert awaited(sites | {"fsync of snapshot": Site(300, 1, 0)}, "kill", "") is None
+    assert awaited(sites, "kill", "").site == "truncate of db"
 
 
 def test_a_rhythm_is_the_time_between_pieces_of_work():
@@ -78,6 +94,7 @@ def test_a_rhythm_is_the_time_between_pieces_of_work():
         rhythms.note("site", now_s)
         periods.append(rhythms.period_s("site", now_s))
     assert periods == [0, 0, 4, 4]
+    assert rhythms.visits("site") == 2
     assert (rhythms.period_s("site", 26), rhythms.period_s("site", 27), rhythms.period_s("other", 27)) == (4, 0, 0)
 
 

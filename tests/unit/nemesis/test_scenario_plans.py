@@ -10,14 +10,16 @@ import pytest
 from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.harness.subjects.cluster.registry import make_system
-from kingslayer.harness.subjects.cluster.scenario import concerns, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.scenario import concerns, unmixed, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, scenario_in, shipped
 from kingslayer.nemesis.scenarios.episodes import plan_scenario, roles
+from kingslayer.nemesis.schedule.overlap import first_conflict
 from tests.wording import gives
 
 HEAD = '[scenario]\nmistake = "m"\nreaches = "r"\n'
+MIX = "[mix]\nseconds = 2\ninterval_s = 0.5\noverlap = 2\n[[mix.faults]]\n"
 
 
 def names(count):
@@ -49,6 +51,30 @@ def test_a_scenario_fits_a_quick_and_a_slow_system(name, failover_s):
     assert {each.kind for each in planned(name, time_limit_s=1, failover_s=failover_s)} == {*shipped(name).families()}
 
 
+@pytest.mark.parametrize("failover_s", [0.75, 3, 10])
+@pytest.mark.parametrize("count", [3, 4, 5])
+def test_dense_plans_over_100_faults_a_minute(count, failover_s):
+    """Most begin during another one, and none conflict."""
+    steps = planned("dense", count, 120, failover_s)
+    assert len(steps) > 100 * max(step.stop_s for step in steps) / 60
+    assert sum(any(other.start_s < step.start_s < other.stop_s for other in steps) for step in steps) > len(steps) / 2
+    assert first_conflict(steps) is None
+
+
+def test_a_mix_has_only_what_is_possible_and_survived():
+    """If that is nothing, the scenario does not fit."""
+    frail, dense = SimpleNamespace(info=SystemInfo(survives=("pause", "power"))), shipped("dense")
+    assert dense.without(unmixed(frail, ["power"])).families() == ["pause"]
+    assert why_unfit(dense, frail, 3, ["register"], {"power": "no root"}) == ""
+    assert why_unfit(dense, frail, 3, ["register"], {"power": "no root", "pause": "no signals"})
+
+
+def test_a_sweep_takes_each_combination_before_it_repeats_one():
+    """One in each episode."""
+    crashes = [step.params for step in planned("crash-in-election", time_limit_s=100) if step.kind == "crash-point"]
+    assert len({(params["nth"], params["after"]) for params in crashes[:20]}) == 20
+
+
 def test_times_are_in_failovers():
     """Also those in the parameters of a fault. One episode comes even if it ends after the time limit."""
     (short,), (long,) = (planned("late-messages", time_limit_s=1, failover_s=each) for each in (1, 3))
@@ -66,6 +92,11 @@ def test_times_are_in_failovers():
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nparams = { nodes = ["leader"] }\n', "old-leader"),
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 0\n', "[[fault]] 1"),
         ('[[fault]]\nkind = "flood"\nat = 0\nlasts = 1\n', "flood"),
+        ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nsweep = { target = [] }\n', "sweep"),
+        ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nfixed_end = true\n', "fixed_end"),
+        (MIX + 'kind = "kill"', "lasts_s"),
+        (MIX + 'kind = "flood"\nlasts = [1, 2]', "flood"),
+        (MIX + 'kind = "kill"\nlasts = [1, 2]\nparams = { colour = 1 }', "[mix]"),
     ],
 )
 def test_a_wrong_file_is_refused(text, fact, tmp_path):

@@ -171,6 +171,18 @@ def test_suite_plays_the_scenarios_that_fit(pytester: pytest.Pytester) -> None:
     assert pytester.runpytest(*options, "--cluster-nemesis=kill").ret == pytest.ExitCode.NO_TESTS_COLLECTED
 
 
+def test_a_scenario_gets_an_even_cluster_for_its_own_run(pytester: pytest.Pytester) -> None:
+    """Later tests have the usual nodes again."""
+    pytester.makepyfile("""
+        def test_even(run_workload):
+            assert run_workload(nemesis="even-split").record.config.nodes == 4
+
+        def test_next(cluster):
+            assert len(cluster.nodes) == 3
+    """)
+    pytester.runpytest("--cluster=3", *MEMORY[1:], "--cluster-seed=1").assert_outcomes(passed=2)
+
+
 def test_xdist(pytester: pytest.Pytester) -> None:
     """With xdist the seeds, the summary and the tests' ids are the same as without it."""
     pytester.makepyfile("""

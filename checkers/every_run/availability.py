@@ -1,0 +1,147 @@
+"""The checker of outages: a healthy, connected majority serves while the other nodes are dead or cut off."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from msgspec import UNSET
+
+from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.leases.lifetimes import SECOND_NS
+from kingslayer.checkers.words import seconds
+from kingslayer.history import checks
+from kingslayer.history.history import FaultWindow, History, Operation
+from kingslayer.history.leaders import statuses
+from kingslayer.history.stalls import stalls
+from kingslayer.history.verdict import Verdict
+
+FAILOVERS: Final = 8
+OUTAGE_MIN_S: Final = 5.0
+USUAL_FAILOVER_S: Final = 2.0
+BASELINE_FACTOR: Final = 10
+"""An outage is also this many times as long as the longest time between two successes before the first fault."""
+TRIES_MIN: Final = 10
+_CRASHES: Final = ("kill", "power")
+
+
+@dataclass(frozen=True)
+class Availability:
+    """A majority that no fault touches stores something within a few failovers.
+
+    Detects: "outage". If the system does not promise availability, it is a note.
+
+    Cannot detect: outages under other faults than crashes and clean partitions, or across a change of the faults.
+
+    Cost: nothing unless the faults stay the same for a whole bound; then O(n log n).
+
+    Why it is sound: the bound is many failovers, and many times what the healthy cluster needed here. Clients tried
+    every node of the majority in each half of the outage, and each of those nodes reported its status in both. The time
+    after an earlier fault is not counted for as long as that fault lasted, because retransmissions back off. An outage
+    is only a note if a machine stalled, if the nodes went on applying entries, or if another kind of fault came before.
+
+    Args:
+        stores: the operations that need a majority. Without any, all do.
+        failover_s: 0 if it is unknown.
+    """
+
+    nodes: Sequence[str]
+    stores: Collection[str] = ()
+    failover_s: float = 0.0
+    is_promised: bool = False
+    name = "availability"
+
+    def check(self, history: History) -> Verdict:
+        """Find the longest time without a success in each period of unchanged faults."""
+        bound_ns = int(max(OUTAGE_MIN_S, FAILOVERS * (self.failover_s or USUAL_FAILOVER_S)) * SECOND_NS)
+        periods = [period for period in self._periods(history) if period[1] - period[0] >= bound_ns]
+        tries = [each for each in history.operations(self.stores or None) if each.completion] if periods else []
+        served = sorted(each.end_ns for each in tries if each.answer or each.events[-1].observed is not UNSET)
+        before = served[: bisect_left(served, history.faults[0].inject_ns)] if periods else []
+        if len(before) < 2:
+            why = "no crash or clean partition left a majority alone for long enough"
+            return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
+        bound_ns = max(bound_ns, BASELINE_FACTOR * max(b - a for a, b in pairwise(before)))
+        found, notes = [], []
+        for start_ns, stop_ns, majority in periods:
+            times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
+            begin_ns, end_ns = max(pairwise(times), key=lambda pair: pair[1] - pair[0])
+            failed = [
+                each
+                for each in tries
+                if begin_ns <= each.begin_ns and each.events[-1].time < end_ns and each.invocation.node in majority
+            ]
+            if end_ns - begin_ns < bound_ns or len(failed) < TRIES_MIN:
+                continue
+            begin, end = seconds(begin_ns, end_ns)
+            what = (
+                f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
+                f"from {begin} to {end}"
+            )
+            if self.is_promised and _is_proved(history, begin_ns, end_ns, majority, failed):
+                found.append(
+                    Finding(
+                        "outage", what, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up."
+                    )
+                )
+            else:
+                notes.append(f"outage: {what}")
+        result = checks.gap(self.name, notes[0]) if notes else checks.passed(self.name, periods=len(periods))
+        return verdict_of(self.name, found[:1], reasons=notes[:1], checks=[result])
+
+    def _periods(self, history: History) -> Iterator[tuple[int, int, list[str]]]:
+        """Yield the times in which the same crashes and clean partitions were active, each with its majority."""
+        faults = history.faults
+        changes = sorted(
+            {ns for each in faults for ns in (each.inject_ns, each.active_ns, each.heal_ns, each.end_ns) if ns}
+        )
+        for begin_ns, end_ns in pairwise(changes):
+            if end_ns - begin_ns < OUTAGE_MIN_S * SECOND_NS:
+                continue
+            begun = [fault for fault in faults if fault.inject_ns <= begin_ns]
+            active = [fault for fault in begun if (fault.end_ns or end_ns) > begin_ns]
+            if active and all(fault.verified for fault in begun) and (majority := self._majority(active)):
+                calm_ns = (
+                    2 * fault.end_ns - fault.inject_ns for fault in begun if fault.end_ns and fault not in active
+                )
+                yield max([begin_ns, *calm_ns]), end_ns, majority
+
+    def _majority(self, active: Sequence[FaultWindow]) -> list[str]:
+        """Return the nodes that hear each other and nobody else, if they are a majority; else nothing."""
+        if any(fault.kind not in (*_CRASHES, "partition") for fault in active):
+            return []
+        alive = {
+            node for node in self.nodes if not any(each.kind in _CRASHES and each.may_hit(node) for each in active)
+        }
+        heard = {node: alive.difference(*(fault.links("unheard").get(node, ()) for fault in active)) for node in alive}
+        if any(heard[other] != group for group in heard.values() for other in group):
+            return []
+        return next((sorted(group) for group in heard.values() if 2 * len(group) > len(self.nodes)), [])
+
+
+def _is_proved(
+    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
+) -> bool:
+    """Return whether nothing but the system can be the cause of an outage."""
+    middle_ns, everyone = (begin_ns + end_ns) // 2, {(node, half) for node in majority for half in (False, True)}
+    reported = statuses(history)
+    told = [each for each in reported if begin_ns <= each.end_ns <= end_ns and each.node in majority]
+    answers = [
+        (each.invocation.node, each.begin_ns)
+        for each in failed
+        if each.outcome == "fail" and not str(each.events[-1].error).startswith("no connection")
+    ]
+    signs = [(each.node, each.end_ns) for each in told] if reported else answers
+    first_ns = begin_ns + (end_ns - begin_ns) // 4
+    return (
+        {(each.invocation.node, each.begin_ns > middle_ns) for each in failed} == everyone
+        and {(node, ns > middle_ns) for node, ns in signs if not first_ns < ns <= middle_ns} == everyone
+        and len({(each.node, each.events[-1].value.get("revision")) for each in told}) < len(majority) + TRIES_MIN
+        and not any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history))
+        and all(
+            each.kind in (*_CRASHES, "partition", "pause", "idle") for each in history.faults if each.inject_ns < end_ns
+        )
+    )

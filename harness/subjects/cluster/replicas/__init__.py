@@ -1,0 +1,1 @@
+"""Watches the replicas during a run: their digests, their logs, and whether each one catches up."""

@@ -1,0 +1,118 @@
+"""Waits with the clients stopped until every replica has caught up, and records the result for the checker."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from kingslayer.checkers.every_run.catch_up import Lag
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.subjects.cluster.replicas.logs import ReplicaLogs
+from kingslayer.history.op import CATCH_UP
+
+POLL_S: Final = 0.1
+NUDGE_S: Final = 1.5
+"""After this time, one write is sent: in some systems, followers learn of a commit only with the next entry."""
+SILENT_S: Final = 5.0
+"""A node that does not answer for this long is left to the checker of recovery."""
+LOOP_GAP_S: Final = 0.7
+LOOP_S: Final = 10.0
+"""A node is in a loop if it installs snapshots at most LOOP_GAP_S apart for this long."""
+PROGRESS_FACTOR: Final = 3
+"""The wait for a replica that makes progress is this many times as long."""
+
+
+@dataclass
+class _Replica:
+    """The highest index of a node, since when it has reported that, and since when it has been installing snapshots."""
+
+    index: int
+    since_s: float
+    answered_s: float
+    calm_s: float
+    installs: int
+
+
+@dataclass
+class CatchUpWait:
+    """One wait for the replicas.
+
+    Args:
+        indexes: returns the applied indexes of the nodes that answer.
+        nudge: writes once, and returns whether that succeeded.
+        is_disturbed: returns whether a new fault has begun, which ends the wait without a result.
+        bound_s: how long a replica may make no progress.
+    """
+
+    names: tuple[str, ...]
+    recorder: Recorder
+    logs: ReplicaLogs
+    indexes: Callable[[], Awaitable[dict[str, int]]]
+    nudge: Callable[[], Awaitable[bool]]
+    is_disturbed: Callable[[], bool]
+    bound_s: float
+    slowdown: float = 1.0
+
+    def __post_init__(self) -> None:
+        self._now_s = asyncio.get_running_loop().time
+        self._replicas: dict[str, _Replica] = {}
+        self._target: int | None = None
+        self._nudged_s: float | None = None
+
+    async def run(self) -> bool:
+        """Record how far each replica has come. Return whether one is stuck."""
+        begin_s = tried_s = self._now_s()
+        while not self.is_disturbed():
+            await self._look()
+            now_s, lags = self._now_s(), {name: self._lag(name) for name in self._replicas}
+            behind = [name for name, lag in lags.items() if lag.at < lag.target]
+            looping = [name for name in lags if self._is_installing(name)]
+            is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
+            is_stuck = any(lag.is_stuck or lag.snapshots for lag in lags.values())
+            is_late = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
+            if self.is_disturbed():
+                break
+            if is_stuck or is_late or not (behind or looping or is_incomplete):
+                for name, lag in lags.items() if self._target is not None else ():
+                    self.recorder.record(f"{CATCH_UP}:{name}", "ok", CATCH_UP, name, None, msgspec.to_builtins(lag))
+                return is_stuck
+            if behind and not looping and self._nudged_s is None and now_s > tried_s + NUDGE_S:
+                is_written, tried_s = await self.nudge(), self._now_s()
+                self._nudged_s = tried_s if is_written else None
+            await asyncio.sleep(POLL_S)
+        return False
+
+    async def _look(self) -> None:
+        indexes, _ = await asyncio.gather(self.indexes(), self.logs.read())
+        now_s, quorum = self._now_s(), len(self.names) // 2 + 1
+        if len(indexes) >= quorum:
+            reached = sorted(indexes.values())[-quorum]
+            self._target = reached if self._target is None else min(self._target, reached)
+        for name, index in indexes.items():
+            if (known := self._replicas.get(name)) is None or index > known.index:
+                known = self._replicas[name] = _Replica(index, now_s, now_s, now_s, self.logs.installs[name])
+            known.answered_s = now_s
+            if not self._is_installing(name):
+                known.calm_s, known.installs = now_s, self.logs.installs[name]
+        self._replicas = {name: known for name, known in self._replicas.items() if now_s < known.answered_s + SILENT_S}
+
+    def _is_installing(self, name: str) -> bool:
+        """If half of the nodes log such lines, the lines do not mean that a node needs repair."""
+        since_s = self._now_s() - LOOP_GAP_S * self.slowdown
+        busy = [node for node, last_s in self.logs.installed_s.items() if last_s > since_s]
+        return name in busy and 2 * len(busy) < len(self.names)
+
+    def _lag(self, name: str) -> Lag:
+        known, target = self._replicas[name], self._target or 0
+        is_stuck = (
+            known.index < target
+            and self._nudged_s is not None
+            and known.answered_s >= max(known.since_s, self._nudged_s) + self.bound_s
+        )
+        is_looping = known.answered_s >= known.calm_s + LOOP_S
+        snapshots = self.logs.installs[name] - known.installs if is_looping else 0
+        return Lag(known.index, target, round(known.answered_s - known.since_s, 1), is_stuck, snapshots)

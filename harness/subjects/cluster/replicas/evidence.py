@@ -1,0 +1,51 @@
+"""Records what is learned about the replicas. Digests that agree are only counted."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+from kingslayer.api.capabilities import NodeDigest
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.history.op import APPLIED, COMPARED, DIGEST, RUN
+
+
+class Evidence:
+    """The record of one run's replicas.
+
+    Attributes:
+        agreements: by node, how many of its digests equalled another node's.
+        has_indexes: the statuses have the applied indexes, so no other source is recorded.
+    """
+
+    def __init__(self, recorder: Recorder) -> None:
+        self.recorder = recorder
+        self.agreements = Counter[str]()
+        self.has_indexes = False
+
+    def applied(self, node: str, at: Any) -> None:
+        """Record a node's applied index, for the report."""
+        if not self.has_indexes and (index := index_in(at)) is not None:
+            self.recorder.record(f"{APPLIED}:{node}", "ok", APPLIED, node, None, index)
+
+    def differ(self, source: str, digests: Mapping[str, NodeDigest]) -> None:
+        """Record different digests of one state."""
+        for node, digest in digests.items():
+            self.recorder.record(
+                f"{DIGEST}:{node}", "ok", DIGEST, node, source, {"at": digest.at, "digest": digest.digest}
+            )
+
+    def close(self) -> None:
+        """Record the counts."""
+        if self.agreements:
+            self.recorder.record(RUN, "ok", COMPARED, None, None, dict(self.agreements))
+
+
+def index_in(at: Any) -> int | None:
+    """Return the number in the `at` of a digest: 7, "7" or {"index": 7}. None if it is not a single number."""
+    if isinstance(at, dict) and len(at) == 1:
+        (at,) = at.values()
+    if isinstance(at, str) and at.isdecimal():
+        return int(at)
+    return at if type(at) is int else None

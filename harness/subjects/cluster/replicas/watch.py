@@ -1,0 +1,146 @@
+"""The jobs that watch the replicas of one run."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from contextlib import suppress
+from typing import Final
+
+from kingslayer.api.capabilities import NodeStatus
+from kingslayer.harness.run.runner import Job, Run
+from kingslayer.harness.run.worker import CLOSE_S, CONNECT_S
+from kingslayer.harness.signals.hooks import limited
+from kingslayer.harness.subjects.cluster import recovery
+from kingslayer.harness.subjects.cluster.canaries import CALL_S
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.replicas.catch_up import POLL_S, CatchUpWait
+from kingslayer.harness.subjects.cluster.replicas.evidence import Evidence, index_in
+from kingslayer.harness.subjects.cluster.replicas.logs import ReplicaLogs
+from kingslayer.harness.subjects.cluster.replicas.polling import DigestPoller
+from kingslayer.history.op import CATCH_UP
+from kingslayer.nemesis.nemesis import Nemesis
+from kingslayer.options.config import RunConfig
+from kingslayer.workloads.canaries import VALUE, Canary
+
+BOUND_S: Final = 25.0
+"""How long a replica may make no progress, besides the longest fault. Leaders back off for ten seconds and more."""
+BOUND_FAILOVERS: Final = 10
+_BESIDE_REGISTERS: Final = ("set", "append", "task-claim", "queue")
+"""The workloads without a canary that cannot see the write of a register."""
+
+
+class ReplicaWatch:
+    """Compares the replicas throughout a run, and waits for them whenever the clients are stopped after a heal.
+
+    Args:
+        canary: of the workload. It is the one write that a replica may need to catch up.
+    """
+
+    def __init__(
+        self, run: Run, cluster: Cluster, config: RunConfig, faults: Nemesis | None, canary: Canary | None
+    ) -> None:
+        self._run, self._cluster, self._config, self._faults = run, cluster, config, faults
+        self._canary = (
+            VALUE
+            if canary is None and config.workload in _BESIDE_REGISTERS and VALUE.facet in cluster.system.facets
+            else canary
+        )
+        self._evidence = Evidence(run.recorder)
+        self._poller = DigestPoller(cluster, self._evidence, self._slowdown)
+        self._logs = ReplicaLogs(cluster, self._evidence)
+        self._waiting = asyncio.Lock()
+        self._numbers = itertools.count()
+        self._has_indexes = self._has_found = False
+
+    async def jobs(self, *, has_idle: bool) -> list[Job]:
+        """Return the jobs that run beside the clients. `has_idle` says whether a fault stops those."""
+        cluster, jobs = self._cluster, []
+        if len(cluster.names) > 1:
+            if cluster.has_status and (cluster.has_digest or cluster.info.is_described):
+                self._evidence.has_indexes = bool(await self._status_indexes())
+            self._has_indexes = self._evidence.has_indexes or bool(await self._indexes())
+            if cluster.has_digest:
+                jobs.append(self._poller.run())
+            if self._reads_logs():
+                jobs.append(self._logs.run())
+        return [*jobs, self._after_idle()] if has_idle else [*jobs]
+
+    async def catch_up(self) -> None:
+        """Wait until every replica has caught up. The clients must be stopped."""
+        cluster, slowdown = self._cluster, self._slowdown()
+        bound_s = max(BOUND_S, BOUND_FAILOVERS * cluster.info.failover_s) + (
+            self._faults.longest_s if self._faults else 0
+        )
+        async with self._waiting:
+            if self._has_indexes and not self._has_found:
+                wait = CatchUpWait(
+                    tuple(cluster.names),
+                    self._run.recorder,
+                    self._logs,
+                    self._indexes,
+                    self._nudge,
+                    self._is_disturbed,
+                    bound_s * slowdown,
+                    slowdown,
+                )
+                self._has_found = await wait.run()
+
+    async def close(self) -> None:
+        """Read the rest of the logs, and record how much was compared."""
+        if self._reads_logs():
+            await self._logs.read()
+        self._evidence.close()
+
+    def _reads_logs(self) -> bool:
+        return bool(self._has_indexes or self._cluster.info.digest_lines or self._cluster.info.leader_lines)
+
+    async def _after_idle(self) -> None:
+        stops = self._cluster.traffic.stops
+        while True:
+            await asyncio.sleep(POLL_S)
+            if CATCH_UP in stops and not self._is_disturbed():
+                await self.catch_up()
+                stops.discard(CATCH_UP)
+
+    def _is_disturbed(self) -> bool:
+        return bool(self._faults and self._faults.active())
+
+    def _slowdown(self) -> float:
+        return 1.0 if recovery.is_virtual(self._config) else recovery.slowdown()
+
+    async def _status_indexes(self) -> dict[str, int]:
+        names = self._cluster.names
+        answers = zip(
+            names, await asyncio.gather(*map(self._cluster.status, names), return_exceptions=True), strict=True
+        )
+        return {
+            name: said.revision for name, said in answers if isinstance(said, NodeStatus) and said.revision is not None
+        }
+
+    async def _indexes(self) -> dict[str, int]:
+        """A log may be buffered, and a sparse digest may be old, so neither says how far a node has come."""
+        if self._evidence.has_indexes:
+            return await self._status_indexes()
+        if not self._cluster.has_digest or self._cluster.info.sparse_digests:
+            return {}
+        digests = await self._poller.ask(self._cluster.names)
+        return {name: index for name, digest in digests.items() if (index := index_in(digest.at)) is not None}
+
+    async def _nudge(self) -> bool:
+        if (canary := self._canary) is None:
+            return False
+        cluster, number = self._cluster, next(self._numbers)
+        node = await cluster.leader() if cluster.has_status else None
+        facet = cluster.facet(
+            self._config.facet(canary.facet), node or cluster.names[number % len(cluster.names)], self._config.options
+        )
+        try:
+            await limited(CONNECT_S, facet.open)
+            await limited(CALL_S, canary.store, facet, f"nudge{number}", canary.ttl_s)
+        except Exception:  # a client may raise anything; the wait tries again
+            return False
+        finally:
+            with suppress(Exception):
+                await limited(CLOSE_S, facet.close)
+        return True

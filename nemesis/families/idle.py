@@ -1,0 +1,59 @@
+"""Idle: the clients stop. New writes can repair a replica that is stuck, and so hide it.
+
+After the heal they stay stopped until the other faults are healed, and the run has seen every replica catch up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from kingslayer.api.errors import FaultError
+from kingslayer.api.protocols import Cluster
+from kingslayer.history.op import CATCH_UP
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.targets import Params
+
+IDLE: Final = "idle"
+VERIFY_S: Final = 0.02
+
+
+class IdleParams(Params, frozen=True):
+    """It has no parameters."""
+
+
+class Idle:
+    """Clients that begin no operation."""
+
+    def __init__(self, cluster: Cluster, params: IdleParams) -> None:
+        self._traffic = cluster.traffic
+        self._calls = 0
+
+    async def inject(self) -> dict[str, Any]:
+        self._traffic.stops.add(IDLE)
+        self._calls = self._traffic.calls
+        return {"nodes": []}
+
+    async def verify(self) -> dict[str, Any]:
+        await asyncio.sleep(VERIFY_S)
+        if begun := self._traffic.calls - self._calls:
+            raise FaultError(f"the clients began {begun} operations while they were stopped")
+        return {"operations": begun}
+
+    async def heal(self) -> dict[str, Any]:
+        self._traffic.stops.add(CATCH_UP)
+        self._traffic.stops.discard(IDLE)
+        return {"operations": self._traffic.calls - self._calls}
+
+
+FAMILY = Family(
+    name=IDLE,
+    summary="stops the clients until the other faults are healed and every replica has caught up",
+    params=IdleParams,
+    choose=lambda random, nodes: IdleParams(),
+    build=Idle,
+    effects=(),
+    holds=("clients",),
+    cluster_wide=True,
+    why_not_in_all="it only helps other faults; scenarios and schedules use it",
+)

@@ -1,0 +1,214 @@
+"""Oversleep: one thread of the leader sleeps through an election, while its other threads learn of the new leader.
+
+The thread is held at the entry of a Go function. The node is cut off until another one leads, and the thread wakes
+when the node has heard of that. A scheduler and a network may do the same to any correct server.
+
+The servers show which functions to try: those that the leader runs again and again, and that its followers do not run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+import msgspec
+
+from kingslayer.api.errors import Definite, OpError
+from kingslayer.api.protocols import Cluster, HasStatus
+from kingslayer.history.effects import Effect
+from kingslayer.nemesis import sentences
+from kingslayer.nemesis.families.function_point import check_servers
+from kingslayer.nemesis.families.partition import Partition, PartitionParams
+from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.measure import PAUSE_S, every, require_running, restart_dead
+from kingslayer.nemesis.points import INTERVAL_S, WHY_NOT_IN_ALL, summed
+from kingslayer.nemesis.targets import TargetParams, pick_nodes
+
+NAME: Final = "oversleep"
+OUTSIDE_STANDARD_LIBRARY: Final = (
+    r"^(?!(bufio|bytes|cmp|compress|container|context|crypto|encoding|errors|expvar|fmt|hash|io|iter|log|maps|math|mime"
+    r"|net|os|path|reflect|regexp|slices|sort|strconv|strings|sync|text|time|unicode|unique|vendor|weak)[./])"
+)
+"""Dependencies count, because the consensus code is often a library."""
+METHOD: Final = re.compile(r"(.*\.\(\*.+\))\.\w+")
+LOOK_S: Final = 0.15
+ELECTION_WAITS: Final = 2
+"""An election may take this many times `within_s`, because votes can split."""
+HOLD_MS: Final = 3_600_000
+"""The fault itself ends the hold."""
+
+
+class OversleepParams(TargetParams, frozen=True, kw_only=True):
+    """Parameters of a thread that sleeps through an election.
+
+    Attributes:
+        site: the function. Without one, the fault chooses.
+        pattern: a regular expression that is found in the name of each function that the fault may choose.
+        seed: of that choice.
+        within_s: how long the fault waits for each of its stages. By default from the start of its step to the stop.
+    """
+
+    site: str = ""
+    pattern: str = ""
+    seed: int = 0
+    within_s: float = 3.0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if len(self.nodes) != 1 or not self.within_s > 0:
+            raise ValueError("`nodes` must name exactly one node, and within_s must be more than 0")
+        try:
+            re.compile(self.pattern)
+        except (re.error, RecursionError, OverflowError) as error:
+            raise ValueError(f"pattern {self.pattern!r} is not a valid regular expression: {error}") from None
+
+    def watched(self) -> str:
+        """Return the pattern of the functions that the nodes are to watch."""
+        return f"^{re.escape(self.site)}$" if self.site else self.pattern or OUTSIDE_STANDARD_LIBRARY
+
+
+def choose(random: Random, nodes: Sequence[str]) -> OversleepParams:
+    """Aim at the leader."""
+    return OversleepParams(*pick_nodes(random, nodes, "leader"), seed=random.randrange(10**6))
+
+
+def next_function(looks: Sequence[Set[str]], followers: Set[str], hits: Mapping[str, int], seed: int) -> str:
+    """Choose one of the least-hit functions that only the leader runs; return "" if there is none.
+
+    A race needs state that the node changes when it becomes a follower. So a method is much likelier if its type also
+    has methods that only followers run.
+
+    Args:
+        looks: the functions that the leader ran, in each of several periods.
+        followers: the functions that any follower ran meanwhile.
+    """
+    ever = {name for look in looks for name in look}
+    own = sorted(name for name in ever - followers if all(name in look for look in looks))
+    if not own:
+        return ""
+    least = min(hits.get(name, 0) for name in own)
+    due = [name for name in own if hits.get(name, 0) == least]
+    rivals = Counter(filter(None, map(_receiver, followers - ever)))
+    weights = [1 + len(own) * rivals[_receiver(name)] for name in due]
+    return Random(seed).choices(due, weights)[0]  # noqa: S311 - reproducible, not secret
+
+
+def _receiver(function: str) -> str:
+    return found[1] if (found := METHOD.fullmatch(function)) else ""
+
+
+class Oversleep:
+    """A fault that is over when its injection returns. The heal cleans up after one that was interrupted."""
+
+    def __init__(self, cluster: Cluster, params: OversleepParams) -> None:
+        self._cluster, self._params, self._name = cluster, params, params.nodes[0]
+        self._others = [name for name in cluster.nodes if name != self._name]
+        self._points = {name: node.function_points for name, node in cluster.nodes.items()}
+        self._partition = Partition(cluster, PartitionParams("one", (self._name, *self._others)))
+        self._is_cut = False
+        self._evidence: dict[str, Any] = {}
+
+    async def inject(self) -> dict[str, Any]:
+        """Hold the thread, let another node take over, and wake the thread.
+
+        Raises:
+            Definite: no thread was held, so there is no fault.
+        """
+        params, points = self._params, self._points[self._name]
+        await require_running(self._cluster.nodes, params.nodes)
+        if not (site := params.site or await self._learn()):
+            raise Definite(f"{self._name} runs no function that the other nodes do not run")
+        await points.watch(msgspec.structs.replace(params, site=site).watched())
+        await points.arm("delay", HOLD_MS, 1, site, (), ())
+        if await _wait(points.hit, params.within_s):
+            await self._replace_leader()
+        await points.wake()
+        if (hit := await points.hit()) is None:
+            raise Definite(f"{self._name} did not reach {site} within {params.within_s:g} s")
+        self._evidence["held_ms"] = hit.held_ms
+        return {"site": site, "effects": [Effect.CUTS_LINKS]}
+
+    async def verify(self) -> dict[str, Any]:
+        """Return what was measured during the injection."""
+        return self._evidence
+
+    async def heal(self) -> dict[str, Any]:
+        """Stop tracing, open the links, and start the server if it has died."""
+        await every((points.wake() for points in self._points.values()), "could not stop tracing the servers")
+        if self._is_cut:
+            await self._partition.heal()
+        return await restart_dead(self._cluster, self._params.nodes)
+
+    async def _learn(self) -> str:
+        """Watch all servers, and choose a function. The leader is watched twice, to leave out its rare work."""
+        looks = []
+        for names in (list(self._points), [self._name]):
+            watches = (self._points[name].watch(self._params.watched()) for name in names)
+            await every(watches, "could not start tracing the servers")
+            await asyncio.sleep(LOOK_S)
+            own = await self._points[self._name].sites()
+            looks.append({name for name, site in own.items() if site.recent})
+        await every((points.disarm() for points in self._points.values()), "could not stop tracing the servers")
+        others = summed([await self._points[name].sites() for name in self._others])
+        hits = {name: site.hits for name, site in summed([own, others]).items()}
+        return next_function(looks, {name for name, site in others.items() if site.recent}, hits, self._params.seed)
+
+    async def _replace_leader(self) -> None:
+        """Cut the node off until another one leads, and wait until it knows. It may need the held thread for that."""
+        within_s, self._is_cut = self._params.within_s, True
+        await self._partition.inject()
+        self._evidence = await self._partition.verify()
+        elected = await _wait(partial(self._names_successor, self._others), ELECTION_WAITS * within_s)
+        await self._partition.heal()
+        self._is_cut = False
+        noticed = elected and await _wait(partial(self._names_successor, [self._name]), within_s)
+        self._evidence |= {"elected": elected, "noticed": noticed}
+
+    async def _names_successor(self, names: Sequence[str]) -> bool:
+        """Return whether one of these nodes reports that a node other than the held one leads."""
+        system = self._cluster.system
+        assert isinstance(system, HasStatus)
+        for name in names:
+            with contextlib.suppress(OSError, OpError):
+                status = await system.status(self._cluster.nodes[name])
+                if (name if status.role == "leader" else status.leader) in self._others:
+                    return True
+        return False
+
+
+async def _wait(look: Callable[[], Awaitable[object]], within_s: float) -> bool:
+    """Return whether `look` gives a true value in time."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(within_s):
+            while True:
+                if await look():
+                    return True
+                await asyncio.sleep(PAUSE_S)
+    return False
+
+
+FAMILY = Family(
+    name=NAME,
+    summary="one thread of a Go leader sleeps through an election",
+    params=OversleepParams,
+    choose=choose,
+    build=Oversleep,
+    effects=(Effect.RESTARTS, Effect.CUTS_LINKS),
+    holds=("servers", "links", "access"),
+    cluster_wide=True,
+    nodes_min=3,
+    needs=HasStatus,
+    tables="[status]",
+    why_not_in_all=WHY_NOT_IN_ALL,
+    uses=("function_points", "links", "probes"),
+    interval_s=INTERVAL_S,
+    decides=("site",),
+    check_servers=partial(check_servers, family=NAME),
+    wording=Wording(partial(sentences.listing, but=["seed", "within_s"])),
+)

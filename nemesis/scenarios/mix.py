@@ -1,0 +1,74 @@
+"""The table [mix] of a scenario: many short faults at random, which overlap wherever they can. Pure functions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.nemesis.schedule.overlap import check_count, conflict_of_steps
+from kingslayer.nemesis.schedule.plan import INTERVAL_S_MIN
+from kingslayer.options.config import Step
+
+Time = Annotated[float, msgspec.Meta(ge=0.01, le=1000)]
+
+
+class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """A fault that a mix may draw. Its shortest and longest duration are in failovers, or in seconds."""
+
+    kind: str
+    weight: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
+    lasts: tuple[Time, Time] | None = None
+    lasts_s: tuple[Time, Time] | None = None
+    params: dict[str, Any] = {}
+
+    def __post_init__(self) -> None:
+        if (self.lasts is None) == (self.lasts_s is None):
+            raise ValueError("give either `lasts` or `lasts_s`")
+
+    def duration_s(self, failover_s: float, random: Random) -> float:
+        """Choose how long it lasts."""
+        return random.uniform(*(self.lasts_s or [failovers * failover_s for failovers in self.lasts or ()]))
+
+
+class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The table [mix]. docs/scenarios.md explains the keys."""
+
+    seconds: Time
+    interval_s: Annotated[float, msgspec.Meta(ge=INTERVAL_S_MIN, le=1000)]
+    overlap: Annotated[int, msgspec.Meta(ge=1, le=10)]
+    faults: Annotated[list[MixedFault], msgspec.Meta(min_length=1)]
+
+
+def mixed_steps(
+    mix: Mix, step_of: Callable[[MixedFault], Step], fixed: Sequence[Step], failover_s: float, random: Random
+) -> list[Step]:
+    """Return the fixed steps of an episode, and for each interval a fault that fits beside the active ones.
+
+    Families that have not come yet go first, so that each episode has all of them.
+
+    Args:
+        step_of: chooses the parameters of a fault. The times of its step are replaced.
+    """
+    steps, active = [*fixed], [*fixed]
+    seen: set[str] = set()
+    count = math.ceil(max(mix.seconds, 2 * failover_s) / mix.interval_s)
+    check_count(count)
+    for slot in range(count):
+        start_s = round((slot + random.uniform(0, 0.5)) * mix.interval_s, 3)
+        active = [step for step in active if step.stop_s + mix.interval_s / 2 > start_s]  # a heal takes time, too
+        if sum(step.start_s <= start_s < step.stop_s for step in active) >= mix.overlap:
+            continue
+        for fault in sorted(mix.faults, key=lambda fault: (fault.kind in seen, random.expovariate(fault.weight))):
+            stop_s = round(start_s + fault.duration_s(failover_s, random), 3)
+            step = replace(step_of(fault), start_s=start_s, stop_s=stop_s)
+            if not any(conflict_of_steps(replace(step, start_s=0), other) for other in active):
+                steps.append(step)
+                active.append(step)
+                seen.add(fault.kind)
+                break
+    return steps
