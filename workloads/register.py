@@ -32,8 +32,9 @@ RECENT: Final = 2
 fails."""
 
 DELETE_SHARE: Final = 0.1
+"""If the register can delete, this share of the operations goes to keys that are deleted."""
 KEPT: Final = 8
-"""If the register can delete, that share of the operations is about deletions, and at least this many keys await one."""
+"""A key is deleted only after this many newer ones were written."""
 
 READ: Final = Call("read")
 VALUES: Final = "return each value with the same type as it was written with, and None for a key that was never written"

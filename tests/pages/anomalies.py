@@ -16,6 +16,7 @@ import msgspec
 from kingslayer import workloads
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
+from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
 from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
@@ -36,10 +37,11 @@ from tests.unit.checkers import test_examples_of_the_page as models
 
 FOLDER = ROOT / "docs" / "anomalies"
 MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"
-OF_WORKERS = {
+CHECKERS = {
     "jobs": [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()],
     "periodic": [OncePerPeriod(1), EveryPeriod(1, wait_s=1)],
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
+    "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "read-write": [ReadersOrWriter()],
 }
 
@@ -47,8 +49,8 @@ OF_WORKERS = {
 def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
     lines = Path(__file__).with_suffix(".jsonl").read_bytes()
     for kind, workload, events in msgspec.json.Decoder(tuple[str, str, list[Op]]).decode_lines(lines):
-        if workload in OF_WORKERS:
-            checkers = OF_WORKERS[workload]
+        if workload in CHECKERS:
+            checkers = CHECKERS[workload]
         elif workload in WORKLOADS:
             checkers = checkers_for(Options.parse({"bin": "", "workload": workload, "availability": "total"}))
         else:

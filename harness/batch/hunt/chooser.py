@@ -31,6 +31,7 @@ from kingslayer.harness.subjects.cluster.scenario import unmixed, why_unfit
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import FAMILIES, family, scenarios
+from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.plan import STAY_MIN
 from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, families_of
@@ -133,7 +134,7 @@ class Chooser:
         if self._hunt.faults and not given:
             return []
         usual = [name for name, each in FAMILIES.items() if self.base.upgrade_to or not each.needs_next_version]
-        usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects]
+        usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name != IDLE]
         grouped = expand(name for name in given if name in GROUPS)
         others = [name for name in usual if name not in named and (name in grouped or not self._hunt.faults)]
         others = [name for name in others if not self._refusal(self._under(name))]
@@ -150,7 +151,7 @@ class Chooser:
         for name, whole in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
             each = whole.without(unmixed(self._system, impossible))
             nodes = each.facts.nodes_near(usual) if "nodes" in self._varied else usual
-            if name in named or {*each.families()} <= {*self.families}:
+            if name in named or {*each.families()} <= {*self.families, IDLE}:
                 why = why_unfit(each, self._system, nodes, each.facts.workloads, {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
                 if not (refusal := refusal or self._refusal(replace(self._under(name), nodes=nodes))):

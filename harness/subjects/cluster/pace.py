@@ -76,7 +76,7 @@ class Pace:
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns)
         self._patience_s = PATIENCE_S + stuck_after_s(workload)
         self._starts = {name: node.starts for name, node in cluster.nodes.items()}
-        self._has_given_up = self._is_read_back = self._is_last_phase = False
+        self._has_given_up = self._may_be_stuck = self._is_read_back = self._is_last_phase = False
         self._has_led = asyncio.Event()
 
     def clients(self) -> Generator:
@@ -110,6 +110,7 @@ class Pace:
                 await (self._recover(self._steps[:at]) if at else self._baseline())
                 if limit_s := shortened(at):
                     self.config = msgspec.structs.replace(self.config, time_limit_s=limit_s)
+                if limit_s or self._may_be_stuck:  # a further fault could repair it before liveness is judged
                     self.gates.cancel(self._steps[at:])
                     self._steps = self._steps[:at]
                     break
@@ -154,7 +155,8 @@ class Pace:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
             await asyncio.gather(*map(self._restarted, [*self._starts]))
-        await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+            await self._succeeded(traits_of(self._workload).stores, since_ns, after)
+            self._may_be_stuck = self._has_given_up
 
     async def _healed(self, steps: Sequence[Step]) -> None:
         for step in steps:
@@ -210,7 +212,7 @@ class Pace:
             await asyncio.sleep(POLL_S)
 
     def _give_up(self, what: str, waited_s: float) -> None:
-        """Record why the run cannot be valid. Its faults then go by the clock: they may still find an anomaly."""
+        """Record why the run cannot be valid. It then waits for nothing more, but may still find an anomaly."""
         if self._has_given_up:
             return
         self._has_given_up, signs = True, []

@@ -91,6 +91,13 @@ class HangsAfterRestart(Intercepted):
         return await method(*args)
 
 
+class HangsUntilNextRestart(HangsAfterRestart):
+    async def start(self, node):
+        was_hanging = self.restarted_s is not None
+        await super().start(node)
+        self.restarted_s = None if was_hanging else self.restarted_s
+
+
 class HangsInChange(HangsAfterRestart):
     """The removal of a member hangs the whole cluster."""
 

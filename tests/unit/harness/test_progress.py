@@ -19,12 +19,12 @@ def fault(kind="kill", at=1, lasts=0.5, params='target = "all"'):
     return f'[[fault]]\nkind = "{kind}"\nat = {at}\nlasts = {lasts}\nparams = {{ {params} }}\n'
 
 
-def run(folder, system, faults="", **given):
-    """Do a small simulated run of one of evidence_systems."""
+def run(folder, system, faults="", module="evidence_systems", **given):
+    """Do a small simulated run of a system from a module of this folder."""
     (folder / "faults.toml").write_text(faults)
     usual = {"nodes": 1, "rate": 20.0, "time_limit_s": 6.0, "concurrency": 5, "seed": 1, "backend": "simulated"}
     usual["nemesis"] = (str(folder / "faults.toml"),) if faults else ()
-    config = RunConfig(system=f"tests.unit.harness.evidence_systems:{system}", **(usual | given))
+    config = RunConfig(system=f"tests.unit.harness.{module}:{system}", **(usual | given))
     return session.run(config, folder / "store", has_report=False)
 
 
@@ -177,3 +177,9 @@ def test_a_stretched_scenario_has_longer_faults(tmp_path):
     short, long = (each.schedule.steps[0].stop_s - each.schedule.steps[0].start_s for each in (usual, slow))
     assert long == pytest.approx(3 * short, abs=0.05)
     assert "--stretch 3" in slow.config.command()
+
+
+def test_no_further_fault_repairs_a_hanging_cluster(tmp_path):
+    """The second kill would hide the deadlock."""
+    result = run(tmp_path, "HangsUntilNextRestart", nemesis=("kill",), interval_s=2.5, time_limit_s=7.5)
+    assert (kinds(result), len(result.history.faults)) == ({"stuck"}, 1)

@@ -1,0 +1,157 @@
+"""Systems in memory whose clients get right answers, while something happens to the replica n3."""
+
+from dataclasses import replace
+
+from kingslayer import Definite, Features, NodeDigest, NodeStatus
+from tests.unit.harness.evidence_systems import Intercepted, now_s
+
+
+class Replicated(Intercepted):
+    """It is correct. Each write is an entry that every node applies and logs."""
+
+    info = replace(Intercepted.info, failover_s=0.5, available=True)
+    index = 0
+
+    async def boot(self, nodes):
+        self.nodes = nodes
+        await super().boot(nodes)
+
+    def age_s(self):
+        return now_s() - self.booted_s
+
+    def applied(self, node):
+        return self.index
+
+    def hash(self, node):
+        return f"h{self.applied(node)}"
+
+    async def call(self, name, method, *args):
+        answer = await method(*args)
+        if name == "write":
+            self.index += 1
+            for node in self.nodes:
+                node.log(f"applied {self.applied(node)} {self.hash(node)}")
+        return answer
+
+    async def status(self, node):
+        return NodeStatus((await super().status(node)).role, revision=self.applied(node))
+
+    async def digest(self, node, at):
+        return NodeDigest(self.applied(node), self.hash(node))
+
+
+class RepairedBySnapshot(Replicated):
+    def hash(self, node):
+        return "wrong" if node.name == "n3" and 1 < self.age_s() < 4 else super().hash(node)
+
+
+class TornDigests(Replicated):
+    """It is correct, but just after a write n3 answers with the new index and the old hash."""
+
+    called_s = 0.0
+
+    async def call(self, name, method, *args):
+        self.called_s = now_s()
+        return await super().call(name, method, *args)
+
+    def hash(self, node):
+        return "old" if node.name == "n3" and now_s() < self.called_s + 0.3 else super().hash(node)
+
+
+class Logs(Replicated):
+    info = replace(
+        Replicated.info,
+        digest_lines=[r"applied (?P<at>\d+) (?P<digest>\w+)"],
+        leader_lines=[r"won (?P<term>\d+)"],
+    )
+
+
+class OneWrongEntry(Logs):
+    def hash(self, node):
+        return "wrong" if (node.name, self.index) == ("n3", 7) else super().hash(node)
+
+
+class LogsOtherLines(Logs):
+    info = replace(Logs.info, digest_lines=[r"index=(?P<at>\d+) (?P<digest>\w+)"])
+    digest = None
+
+
+class BriefLeaders(Logs):
+    terms = (5, 6)
+
+    async def boot(self, nodes):
+        await super().boot(nodes)
+        for node, term in zip(nodes, self.terms, strict=False):
+            node.log(f"won {term}")
+
+
+class BriefRivals(BriefLeaders):
+    terms = (5, 5)
+
+
+class Behind(Replicated):
+    until_s = 1e9
+
+    def applied(self, node):
+        return min(3, self.index) if node.name == "n3" and self.age_s() < self.until_s else self.index
+
+
+class BacksOff(Behind):
+    until_s = 20
+
+
+class Crawls(Replicated):
+    def applied(self, node):
+        return min(int(self.age_s() / 2), self.index) if node.name == "n3" else self.index
+
+
+class LearnsWithNextEntry(Replicated):
+    def applied(self, node):
+        return max(0, self.index - (node.name == "n3"))
+
+
+class InstallsWhileIdle(TornDigests):
+    """The first time that the clients stop, n3 installs snapshots until they go on."""
+
+    hash = Replicated.hash
+
+    async def status(self, node):
+        if node.name == "n3" and 0 < self.called_s - self.booted_s < 3 and now_s() > self.called_s + 0.5:
+            node.log("installed remote snapshot")
+        return await super().status(node)
+
+
+class NeedsAll(Replicated):
+    async def call(self, name, method, *args):
+        if any(node.dead() for node in self.nodes):
+            raise Definite("no quorum")
+        return await super().call(name, method, *args)
+
+
+class NeedsAllByDesign(NeedsAll):
+    info = replace(NeedsAll.info, available=False)
+
+
+class Deletes(Replicated):
+    info = replace(Replicated.info, features={"register": Features(has=["delete"])})
+
+    async def boot(self, nodes):
+        self.deleted = set()
+        await super().boot(nodes)
+
+    def _facet(self, *args):
+        async def delete(key):
+            self.deleted.add(key)
+
+        facet = super()._facet(*args)
+        facet.delete = delete
+        return facet
+
+    async def call(self, name, method, *args):
+        return None if name == "read" and args[0] in self.deleted else await super().call(name, method, *args)
+
+
+class MergesOnRestore(Deletes):
+    async def start(self, node):
+        self.deleted.clear()
+        await super().start(node)
