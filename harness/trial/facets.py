@@ -12,6 +12,7 @@ from msgspec import UNSET
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
 from kingslayer.api.plain_values import plain
+from kingslayer.clusters.systems.described.first_calls import use_election, use_lease, use_lock
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
 from kingslayer.workloads.task_client import plain_task
 
@@ -23,6 +24,19 @@ SPARE: Final = "127.1.0.1"
 """Name and address of a member that joins and leaves. Its server never starts."""
 
 Make = Callable[[], Facet]
+
+
+class _CheckingCaller:
+    """The Caller with which `try` makes the first calls. It records each wrong result as a mistake."""
+
+    def __init__(self, calls: Calls, client: Facet) -> None:
+        self._calls, self._client, self.features = calls, client, calls.features
+
+    async def __call__(self, method: str, *arguments: Any) -> Any:
+        return await self._calls.call(method, self._client, *arguments)
+
+    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> None:
+        await self._calls.expect(method, self._client, *arguments, returns=returns, after=after)
 
 
 async def try_register(calls: Calls, make: Make) -> None:
@@ -65,19 +79,15 @@ async def _try_cas(calls: Calls, one: Any) -> None:
 async def try_lock(calls: Calls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
     one, two = await calls.open(make), await calls.open(make)
-    grant = await calls.call("acquire", one, calls.key, TTL_S)
-    await calls.expect("is_held", one, grant, returns=True, after="for a new grant")
-    await calls.expect("extend", one, grant, TTL_S, returns=True, after="for a new grant")
-    take = "try_acquire" if calls.has("try_acquire") else "acquire"
-    if calls.has("try_acquire"):
-        await calls.refuse("try_acquire", two, calls.key, TTL_S, because="another client held the lock")
-    await calls.expect("release", one, grant, returns=True, after="for a valid grant")
+    grant = await use_lock(_CheckingCaller(calls, one), calls.key, TTL_S)
     await calls.expect("is_held", one, grant, returns=False, after="after the lock was given back")
-    other = await calls.call(take, two, calls.key, TTL_S)
-    calls.require(take, other.id != grant.id, f"gave two clients the same id {grant.id!r}")
+    other = await calls.call("acquire", two, calls.key, TTL_S)
+    calls.require("acquire", other.id != grant.id, f"gave two clients the same id {grant.id!r}")
     if grant.token is not None:
         grew = other.token is not None and other.token > grant.token
-        calls.require(take, grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
+        calls.require("acquire", grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
+    if calls.has("try_acquire"):
+        await calls.refuse("try_acquire", one, calls.key, TTL_S, because="another client held the lock")
     await calls.call("release", two, other)
     await calls.call("close", one)
     await calls.call("close", two)
@@ -86,46 +96,37 @@ async def try_lock(calls: Calls, make: Make) -> None:
 async def try_election(calls: Calls, make: Make) -> None:
     """Let one candidate win and resign, and then another one."""
     one = await calls.open(make)
-    won = await calls.call("campaign", one, calls.key, "one", TTL_S)
+    won = await use_election(_CheckingCaller(calls, one), calls.key, TTL_S)
     calls.equal("campaign", won.id, "one", 'as the id of the candidate "one"')
-    await calls.expect("leader", one, calls.key, returns=won, after="while it led")
+    if calls.has("resign"):
+        await calls.expect("leader", one, calls.key, returns=None, after="after the leader had resigned")
+        first_term = won.term
+        won = await calls.call("campaign", one, calls.key, "two", TTL_S)
+        grew = won.term > first_term or "terms" not in calls.features
+        calls.require("campaign", grew, f"returned term {won.term} after {first_term}: terms must grow")
     if calls.has("watch"):
         with calls.noting("watch"):
             async with asyncio.timeout(CALL_S):
                 event = await anext(aiter(one.watch(calls.key)))
             calls.equal("watch", event.leadership, won, "first, while it led")
-    await calls.expect("renew", one, calls.key, won, returns=True, after="while it led")
-    if not calls.has("resign"):
-        await calls.call("close", one)
-        return
-    await calls.expect("resign", one, calls.key, won, returns=True, after="while it led")
-    await calls.expect("leader", one, calls.key, returns=None, after="after the leader had resigned")
-    after = await calls.call("campaign", one, calls.key, "two", TTL_S)
-    calls.require(
-        "campaign",
-        after.term > won.term or "terms" not in calls.features,
-        f"returned term {after.term} after {won.term}: terms must grow",
-    )
-    await calls.call("resign", one, calls.key, after)
+    if calls.has("resign"):
+        await calls.call("resign", one, calls.key, won)
     await calls.call("close", one)
 
 
 async def try_leases(calls: Calls, make: Make) -> None:
     """Attach a key to a lease, and end the lease."""
     one = await calls.open(make)
-    lease, other = await calls.call("grant", one, TTL_S), await calls.call("grant", one, TTL_S)
+    lease = await calls.call("grant", one, TTL_S)
+    other = await use_lease(_CheckingCaller(calls, one), calls.key, TTL_S)
     calls.require("grant", lease.id != other.id, f"gave two leases the same id {lease.id!r}")
     if calls.has("attach"):
         await calls.call("attach", one, "try", 1, lease.id)
     await calls.expect("read", one, "try", returns=1, after="after 1 was attached to a lease")
-    await calls.expect("keep_alive", one, lease.id, returns=True, after="for a valid lease")
-    if not calls.has("revoke"):
-        await calls.call("close", one)
-        return
-    await calls.expect("revoke", one, lease.id, returns=True, after="for a valid lease")
-    await calls.expect("read", one, "try", returns=None, after="after the lease of the key had ended")
-    await calls.expect("keep_alive", one, lease.id, returns=False, after="for a lease that had ended")
-    await calls.call("revoke", one, other.id)
+    if calls.has("revoke"):
+        await calls.call("revoke", one, lease.id)
+        await calls.expect("read", one, "try", returns=None, after="after the lease of the key had ended")
+        await calls.expect("keep_alive", one, lease.id, returns=False, after="for a lease that had ended")
     await calls.call("close", one)
 
 

@@ -1,6 +1,9 @@
-"""Calls each facet on the new cluster, so that a wrong description is an error, and does not look like a stuck server.
+"""The first calls on a new cluster, which keep a wrong description from looking like a stuck or faulty server.
 
-Only that an answer comes is checked, and that the arguments reach the server. The run judges the answers.
+Each boot of a described system makes them, for `run` and `try` alike. A boot checks only that the server answers and
+receives the arguments: a wrong answer may be a bug of the server, which the checkers must judge. For locks, elections
+and leases, `try` makes the same calls with a Caller that also checks the results. Its further calls, in
+harness/trial/facets.py, do not belong here, because they leave state behind that a run would see.
 """
 
 from __future__ import annotations
@@ -10,12 +13,12 @@ import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from kingslayer.api.errors import ClientError, ContractError, NotLeader, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
-from kingslayer.api.facets import Claim, Range, Task
-from kingslayer.api.features import FULL
+from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
+from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems.described.exchanges import listening, shown
 from kingslayer.clusters.systems.described.facet import AnsweredNo, DescribedFacet
@@ -29,6 +32,18 @@ TTL_S: Final = 3.0
 READS_MAX: Final = 50
 WRITTEN, SWAPPED, NEVER_WRITTEN = 71, 72, 73
 """Values that a request is unlikely to have in place of a placeholder."""
+
+
+class Caller(Protocol):
+    """Calls the methods of one open client by name."""
+
+    features: Features
+
+    async def __call__(self, method: str, *arguments: Any) -> Any:
+        """Call a method, and return its result."""
+
+    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> None:
+        """Call a method if the service has it. `returns` is the correct result, and `after` explains why."""
 
 
 async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
@@ -46,6 +61,17 @@ async def _register(call: Call, key: str, *, has_cas: bool = True) -> None:
         with suppress(OpError):  # a description need not list the refusal
             await call("cas", key, NEVER_WRITTEN, value)
             raise _NoComparison(f"the cas expected {NEVER_WRITTEN} and succeeded, although the value was {value}")
+    if "delete" in call.features:
+        await _delete(call, key)
+
+
+async def _delete(call: Call, key: str) -> None:
+    await call("delete", key)
+    for _ in range(READS_MAX):  # reads may be stale for a while
+        if (value := await call("read", key)) is None:
+            return
+        await asyncio.sleep(PAUSE_S)
+    raise _NotDeleted(f"the read still returns {shown(value)} after the key was deleted")
 
 
 async def _read_back(call: Call, key: str, written: int) -> None:
@@ -59,27 +85,33 @@ async def _read_back(call: Call, key: str, written: int) -> None:
     raise _NeverRead("the read does not find a key that was just written")
 
 
-async def _lock(call: Call, key: str) -> None:
-    ttl_s = call.features.ttl_s or TTL_S
-    grant = await call("try_acquire" if "try_acquire" in call.features else "acquire", key, ttl_s)
-    await call("is_held", grant)
-    await call("extend", grant, ttl_s)
-    await call("release", grant)
+async def use_lock(call: Caller, key: str, ttl_s: float = 0) -> Grant:
+    """Acquire a free lock, extend it and release it. Return the grant."""
+    ttl_s = ttl_s or call.features.ttl_s or TTL_S
+    grant: Grant = await call("try_acquire" if "try_acquire" in call.features else "acquire", key, ttl_s)
+    await call.expect("is_held", grant, returns=True, after="for a new grant")
+    await call.expect("extend", grant, ttl_s, returns=True, after="for a new grant")
+    await call.expect("release", grant, returns=True, after="for a valid grant")
+    return grant
 
 
-async def _election(call: Call, key: str) -> None:
-    await call("leader", key)
-    leadership = await call("campaign", key, "first", call.features.ttl_s or TTL_S)
-    await call("leader", key)
-    await call("renew", key, leadership)
-    await call("resign", key, leadership)
+async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
+    """Win a new election as the candidate "one", renew the leadership and resign. Return the leadership."""
+    await call.expect("leader", key, returns=None, after="before the first campaign")
+    won: Leadership = await call("campaign", key, "one", ttl_s or call.features.ttl_s or TTL_S)
+    await call.expect("leader", key, returns=won, after="while it led")
+    await call.expect("renew", key, won, returns=True, after="while it led")
+    await call.expect("resign", key, won, returns=True, after="while it led")
+    return won
 
 
-async def _leases(call: Call, key: str) -> None:
-    await call("read", key)
-    lease = await call("grant", call.features.ttl_s or TTL_S)
-    await call("keep_alive", lease.id)
-    await call("revoke", lease.id)
+async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
+    """Get a lease, renew it and revoke it. Return the lease."""
+    await call.expect("read", key, returns=None, after="for a key that was never attached")
+    lease: Lease = await call("grant", ttl_s or call.features.ttl_s or TTL_S)
+    await call.expect("keep_alive", lease.id, returns=True, after="for a valid lease")
+    await call.expect("revoke", lease.id, returns=True, after="for a valid lease")
+    return lease
 
 
 async def _tasks(call: Call, key: str) -> None:
@@ -123,9 +155,9 @@ async def _log(call: Call, key: str) -> None:
 
 
 FIRST_CALLS: Final[Mapping[str, Callable[[Call, str], Awaitable[Any]]]] = {
-    "lock": _lock,
-    "election": _election,
-    "leases": _leases,
+    "lock": use_lock,
+    "election": use_election,
+    "leases": use_lease,
     "watch": lambda call, key: call("revision"),
     "tasks": _tasks,
     "transactions": lambda call, key: call("transact", [["r", key, None]]),
@@ -210,6 +242,10 @@ class _NeverRead(_Explained):
     hint = "check that read and write name the same key; a request to a wrong URL can also look like a missing key"
 
 
+class _NotDeleted(_Explained):
+    hint = "check that delete sends {key}, and list the response to a read of a deleted key under `no`"
+
+
 class _UnknownTask(_Explained):
     hint = 'submit {task.id} as the payload, and read it back in `claim`: result = { task = "/payload", id = "/id" }'
 
@@ -219,7 +255,7 @@ class _NoId(_Explained):
 
 
 class Call:
-    """Calls the methods of a facet by name, each with a time limit. It skips those that the service lacks.
+    """The Caller of a boot. It puts a time limit on each call, and skips the methods that the service lacks.
 
     Attributes:
         method, heard: the name of the last call, and its request and answer.
@@ -230,6 +266,10 @@ class Call:
         self.features = facet.features if isinstance(facet, DescribedFacet) else FULL
         self.method = ""
         self.heard: Sequence[str] = ()
+
+    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> None:
+        """Call a method, and accept any result."""
+        await self(method, *arguments)
 
     async def __call__(self, method: str, *arguments: Any) -> Any:
         """Return the result of one call."""

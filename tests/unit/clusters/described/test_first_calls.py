@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from kingslayer.api.errors import ContractError
-from kingslayer.clusters.systems.described.facet import AnsweredNo
+from kingslayer.api.features import Features
+from kingslayer.clusters.systems.described.facet import AnsweredNo, DescribedFacet
 from kingslayer.clusters.systems.described.first_calls import require_answers
 from tests import virtual_time
 
@@ -44,3 +46,35 @@ def test_a_read_that_never_finds_a_key_is_a_mistake_of_the_description(misses, e
     """A misspelt address answers 404 for ever. Reads that only lag are for the run to judge."""
     with expected:
         virtual_time.run(require_answers("register", lambda *_: Lagging(misses), [SimpleNamespace(name="n1")], "file"))
+
+
+class Deleting(Lagging):
+    """The channel of a register whose delete takes effect after `lag_s` seconds."""
+
+    def __init__(self, lag_s):
+        super().__init__(0)
+        self.lag_s = lag_s
+
+    async def ask(self, method, arguments):
+        return await getattr(self, method.name)(**arguments)
+
+    async def delete(self, key):
+        if self.lag_s is None:
+            raise AnsweredNo("404")
+        asyncio.get_running_loop().call_later(self.lag_s, self.data.pop, key)
+
+
+@pytest.mark.parametrize(
+    ("has", "lag_s", "expected"),
+    [
+        (["delete"], 1, nullcontext()),
+        (["delete"], 1000, pytest.raises(ContractError, match="deleted")),
+        (["delete"], None, pytest.raises(ContractError, match=r"register\.delete")),
+        ([], None, nullcontext()),
+    ],
+)
+def test_a_delete_that_removes_nothing_is_a_mistake_of_the_description(has, lag_s, expected):
+    """Otherwise the run would accuse a correct server of stale reads, or would test no deletion at all."""
+    facet = DescribedFacet("register", Deleting(lag_s), Features(has=has))
+    with expected:
+        virtual_time.run(require_answers("register", lambda *_: facet, [SimpleNamespace(name="n1")], "file"))
