@@ -1,4 +1,4 @@
-"""The table [actions]: what operators do to a cluster in use; see HasAdministration."""
+"""The table [actions]: administrative operations on a running cluster; see HasAdministration."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def actions_of(description: Description, status: Status | None, members: Members
     raw, where = description.actions, description.where("actions")
     require_keys(raw, NAMES, (), where)
     found: dict[str, Action] = {}
-    for name, each in raw.items():
+    for name, raw_step in raw.items():
         if name != MOVE_LEADER:
-            found[name] = partial(_do, step_of(each, description, f"{where} {name}"))
+            found[name] = partial(_do, step_of(raw_step, description, f"{where} {name}"))
         elif status is None:
             raise UsageError(
                 f"{where} {name} needs to know which node is the leader",
@@ -45,8 +45,9 @@ def actions_of(description: Description, status: Status | None, members: Members
             )
         else:
             with_ids = members if members is not None and members.has_ids else None
-            known = [*OF_A_MEMBER, *[MEMBER_ID] * (with_ids is not None or status.has_ids)]
-            step = step_of(each, description, f"{where} {name}", known)
+            has_ids = with_ids is not None or status.has_ids
+            known = (*OF_A_MEMBER, MEMBER_ID) if has_ids else OF_A_MEMBER
+            step = step_of(raw_step, description, f"{where} {name}", known)
             found[name] = partial(_move_leader, step, description, status, with_ids)
     return found
 
@@ -59,11 +60,11 @@ async def _do(step: Step, system: Host, node: Node) -> dict[str, Any]:
 async def _move_leader(
     step: Step, description: Description, status: Status, members: Members | None, system: Host, node: Node
 ) -> dict[str, Any]:
-    """Ask the leader to hand over to this node, or to another one if this one leads. Wait until another node leads."""
+    """Transfer leadership to `node`, or away from it if it is the leader, and wait for the new leader."""
     nodes = [node, *(other for other in system.nodes if other is not node)]
     if (leader := await _leader(status, nodes)) is None:
         raise OSError("there is no leader to transfer the leadership from")
-    successor = next(each for each in nodes if each is not leader)
+    successor = next(other for other in nodes if other is not leader)
     ids = status.ids() if members is None else await members.ids(leader)
     about = description.member_values(system.values(successor))
     await step({**system.values(leader), **about, MEMBER_ID: ids.get(successor.name, "")})
@@ -80,7 +81,7 @@ async def _move_leader(
 
 
 async def _leader(status: Status, nodes: list[Node]) -> Node | None:
-    """Return the node that says that it leads, if exactly one of those that answer does."""
-    told = await answers(status.ask, nodes)
-    leading = [node for node in nodes if node.name in told and told[node.name].role == "leader"]
+    """Return the node that reports itself as leader; None unless there is exactly one."""
+    statuses = await answers(status.ask, nodes)
+    leading = [node for node in nodes if node.name in statuses and statuses[node.name].role == "leader"]
     return leading[0] if len(leading) == 1 else None

@@ -23,21 +23,20 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 
 NO_SERVERS = ("memory", "noop")
-"""The shipped systems that have no protocol to speak."""
+"""The built-in systems that have no network protocol, so `speaks` cannot name them."""
 
 
 class Clients:
     """The clients of a described system. HTTP requests and a program may each give some of the facets.
 
     Args:
-        description: of the system.
         values: returns the values of the placeholders for a node.
         addresses: returns the IP address of each node, by name.
 
     Attributes:
-        facets: see System.
+        facets: the client factory of each facet.
         sources: by facet, the file and the key that describe it.
-        spoken: the shipped system whose facets are used, if there is one.
+        spoken: the built-in system that `speaks` names, if any.
 
     Raises:
         UsageError: the description is wrong.
@@ -85,7 +84,7 @@ class Clients:
         """Check that the client program exists, if there is one and its name is the same for all nodes.
 
         Raises:
-            UsageError: it does not.
+            UsageError: the program is missing.
         """
         if self._words and templates.names_in(self._words[0]) <= chosen.keys():
             where = self._description.where("client", "program")
@@ -104,7 +103,9 @@ class Clients:
         client, where = self._description.client, self._description.where("client", "speaks")
         name, _, version = speaks.partition(":")
         require_known(
-            name, [each for each in SYSTEMS if each not in NO_SERVERS], f"{where}: {name!r} is not a built-in system"
+            name,
+            [system for system in SYSTEMS if system not in NO_SERVERS],
+            f"{where}: {name!r} is not a built-in system",
         )
         module, _, attribute = SYSTEMS[name].partition(":")
         shipped = getattr(import_module(module), attribute)
@@ -117,9 +118,8 @@ class Clients:
         kinds = list(dict.fromkeys(facet.partition("=")[0] for facet in spoken.facets))
         for facet in client.facets:
             require_known(facet, kinds, f"{where}: {name} has no facet {facet!r}")
-        wanted = client.facets or [
-            kind for kind in kinds if kind != "membership"
-        ]  # that knows how the nodes were started
+        # A built-in membership client depends on how its own system starts the nodes.
+        wanted = client.facets or [kind for kind in kinds if kind != "membership"]
         self.facets = {facet: make for facet, make in spoken.facets.items() if facet.partition("=")[0] in wanted}
         self.sources = dict.fromkeys(self.facets, where)
 
@@ -128,7 +128,8 @@ class Clients:
         self._words = templates.words_of(program, where)
         templates.check_words(self._words, description.placeholders, where)
         templates.check(list(description.client.env.values()), description.placeholders, where)
-        for name in description.client.facets or ["register"] * (not description.requests):
+        default_facets = [] if description.requests else ["register"]
+        for name in description.client.facets or default_facets:
             require_known(name, PROTOCOLS, f"{description.where('client', 'facets')}: there is no facet {name!r}")
             self.facets[name], self.sources[name] = partial(self._by_program, name), where
 

@@ -31,7 +31,7 @@ from kingslayer.clusters.systems.described.templates import Values
 
 LIMIT_S: Final = 60.0
 SCHEMAS: Final = "/docker-entrypoint-initdb.d"
-"""The images of databases only read this folder, and few projects mark it as read-only."""
+"""The folder of a database image's init scripts. It counts as read-only, even without :ro."""
 
 Service = Mapping[str, Any]
 """A service as `docker compose config` prints it."""
@@ -48,8 +48,8 @@ class _Volume(NamedTuple):
     is_tmpfs: bool = False
 
     @property
-    def is_shown(self) -> bool:
-        """Whether it has settings from this host. Any other one holds data, and is empty in each run."""
+    def is_mounted(self) -> bool:
+        """Whether the volume is configuration that is mounted from this host. Data volumes start empty."""
         path = Path(self.source)
         return path.is_absolute() and (
             path.is_file() or ((self.is_read_only or self.target.rstrip("/") == SCHEMAS) and path.is_dir())
@@ -67,13 +67,12 @@ class ComposeFile:
     """The services that are the nodes, with variables, anchors and env files resolved.
 
     Attributes:
-        path: of the file.
         where: the description's key and the file, for messages.
-        services: those of the nodes, by name, in the order of the nodes.
+        services: the services that are nodes, by name, in node order.
         used: all services that run, by name.
-        helpers: the service and the number of the replica on each further machine, by the machine's name.
+        helpers: the (service, replica number) of each machine that is not a node, by machine name.
         before, after: the helpers and one-shot services that start before and after the nodes, in their order.
-        replaced: the services that the description starts in its own way.
+        replaced: the services that a [services.NAME] table overrides.
         project: the name with which Compose tags the images that it builds.
         networks: the engine's name of each network, by its key in the file.
         skipped: the one-shot services that are not run, each with the reason.
@@ -95,7 +94,11 @@ class ComposeFile:
             require_known(name, found, f"{self.where} has no service {name!r}")
         if not named and "name" not in content:  # Compose 1 also prints the services of inactive profiles
             active = set(os.environ.get("COMPOSE_PROFILES", "").split(","))
-            found = {name: each for name, each in found.items() if active.intersection(each.get("profiles") or active)}
+            found = {
+                name: service
+                for name, service in found.items()
+                if active.intersection(service.get("profiles") or active)
+            }
         self._content, self._found = content, found
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
         for name in description.services:
@@ -104,14 +107,16 @@ class ComposeFile:
                 raise UsageError(f"{where} is also listed as a node under `services` in [server]", "remove one of them")
             if name not in self.replaced:
                 require_known(name, found, f"{where}: {description.server.compose} has no such service")
-        one_shots = {name for each in found.values() for name in _awaited_to_end(each)}
+        one_shots = {name for service in found.values() for name in _one_shot_dependencies(service)}
         servers = [name for name in sorted(found.keys() - one_shots - {*description.services}) if self.replicas(name)]
         replicated = [name for name in servers if self.replicas(name) > 1]
         self.services = {name: found[name] for name in named or replicated or servers}
         self._plan(description.services, one_shots)
         self.project = content.get("name") or re.sub(r"[^-_a-z0-9]", "", self.path.parent.name.lower())
         networks = {"default": None} | (content.get("networks") or {})
-        self.networks = {key: (each or {}).get("name") or f"{self.project}_{key}" for key, each in networks.items()}
+        self.networks = {
+            key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
+        }
         if not any(map(self.replicas, self.services)):
             hint = (
                 "add one service for each node; if the services have profiles, list them under `services` in [server]"
@@ -121,36 +126,41 @@ class ComposeFile:
 
     def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
         """Choose the services that run beside the nodes, and their order."""
-        others = self._with_needs([*self.services, *wanted]) - {*self.services, *self.replaced}
+        others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
         lasting = [*self.services, *others - one_shots]
         self.skipped: dict[str, str] = {}
         self.helpers: dict[str, tuple[str, int]] = {}
         self.before: list[str] = []
         self.after: list[str] = []
-        graph = {name: sorted(self._with_needs([name]) & others - {name}) for name in sorted(others)}
+        graph = {name: sorted(self._with_dependencies([name]) & others - {name}) for name in sorted(others)}
         for name in TopologicalSorter(graph).static_order():
-            is_late = not self._with_needs([name]).isdisjoint(self.services)
+            is_late = not self._with_dependencies([name]).isdisjoint(self.services)
             if re.fullmatch(r"n\d+", name):
                 raise UsageError(f"{self.where}: {name} has the name of a node", "list it under `services` in [server]")
             if name not in one_shots:
                 for number in range(1, self.replicas(name) + 1):
                     self.helpers[machine := name if number == 1 else f"{name}-{number}"] = name, number
                     (self.after if is_late else self.before).append(machine)
-            elif is_late or (self._with_needs([name]) <= one_shots and self._is_local(name, lasting)):
+            elif is_late or (self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, lasting)):
                 self.skipped[name] = "it waits for a node" if is_late else "it could only prepare files for the others"
             else:
                 self.before.append(name)
         self.used = {name: self._found[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
         self._lasting = sorted(lasting)
 
-    def _is_local(self, name: str, lasting: Sequence[str]) -> bool:
-        """Return whether a one-shot service that depends on nothing has no database, or works on another's volume."""
-        theirs = {each.source for other in lasting for each in self.volumes(other) if each.source and not each.is_shown}
+    def _only_prepares_files(self, name: str, lasting: Sequence[str]) -> bool:
+        """Return whether a one-shot service only prepares files: it has no database to migrate, or shares a volume."""
+        theirs = {
+            volume.source
+            for other in lasting
+            for volume in self.volumes(other)
+            if volume.source and not volume.is_mounted
+        }
         has_database = self.replaced or len(lasting) > len(self.services)
-        return not has_database or any(each.source in theirs for each in self.volumes(name))
+        return not has_database or any(volume.source in theirs for volume in self.volumes(name))
 
-    def _with_needs(self, names: Iterable[str]) -> set[str]:
-        """Return these services, and all on which they depend."""
+    def _with_dependencies(self, names: Iterable[str]) -> set[str]:
+        """Return these services and their transitive dependencies."""
         found = [name for name in names if name in self._found]
         for service in (self._found[name] for name in found if name not in self.replaced):
             needs = [*(service.get("depends_on") or ()), *(it.partition(":")[0] for it in service.get("links") or ())]
@@ -169,8 +179,8 @@ class ComposeFile:
         name, *others = self.services
         return not others and bool(self.replicas(name) > 1 or self.helpers or self.replaced)
 
-    def places(self, machines: Sequence[Node]) -> dict[str, tuple[str, int]]:
-        """Return the service and the number of the replica on each machine that has one, by the machine's name."""
+    def assignments(self, machines: Sequence[Node]) -> dict[str, tuple[str, int]]:
+        """Map each machine's name to the (service, replica number) that runs on it."""
         nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced)]
         counts = {name: len(nodes) if self.scales else self.replicas(name) for name in self.services}
         replicas = [(name, at + 1) for name, count in counts.items() for at in range(count)]
@@ -181,7 +191,7 @@ class ComposeFile:
     def fixed_addresses(self, name: str) -> list[str]:
         """Return the addresses that the file gives to a service."""
         networks = filter(None, (self._found[name].get("networks") or {}).values())
-        return [each["ipv4_address"] for each in networks if "ipv4_address" in each]
+        return [network["ipv4_address"] for network in networks if "ipv4_address" in network]
 
     def volumes(self, name: str) -> list[_Volume]:
         """Return the volumes of a service, with its secrets and configs.
@@ -191,8 +201,8 @@ class ComposeFile:
         """
         found = _volumes(self._found[name])
         for key, folder in (("secrets", "/run/secrets"), ("configs", "/")):
-            for each in self._found[name].get(key) or ():
-                source, target = (each, None) if isinstance(each, str) else (each["source"], each.get("target"))
+            for entry in self._found[name].get(key) or ():
+                source, target = (entry, None) if isinstance(entry, str) else (entry["source"], entry.get("target"))
                 file = self.path.parent / ((self._content.get(key) or {}).get(source) or {}).get("file", "")
                 if not file.is_file():
                     what = f"{self.where}: {source} among the `{key}` of the service {name} is not a file"
@@ -209,8 +219,8 @@ class ComposeFile:
         if domain := service.get("domainname"):
             own.append(f"{service.get('hostname') or name}.{domain}")
         for key, network in (service.get("networks") or {"default": None}).items():
-            for each in filter(None, (*own, *(network or {}).get("aliases", ()))):
-                yield from (each, f"{each}.{self.networks.get(key, key)}")
+            for alias in filter(None, (*own, *(network or {}).get("aliases", ()))):
+                yield from (alias, f"{alias}.{self.networks.get(key, key)}")
 
     def __repr__(self) -> str:
         return f"ComposeFile({self.path})"
@@ -243,7 +253,10 @@ class ComposeFile:
     def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
         """Refuse a volume through which containers could talk. `counts` replaces the file's numbers of replicas."""
         uses = [
-            (name, each) for name in self._lasting for each in self.volumes(name) if each.source and not each.is_shown
+            (name, volume)
+            for name in self._lasting
+            for volume in self.volumes(name)
+            if volume.source and not volume.is_mounted
         ]
         for (writer, written), (other, used) in product(uses, uses):
             if written.is_read_only or written.source != used.source:
@@ -265,7 +278,7 @@ class ComposeServers:
         self._file, self._services = file, file.used
         self._images = {name: _image(file, name) for name in file.used}
         self._volumes = {name: file.volumes(name) for name in file.used}
-        sources = [Path(each.source) for volumes in self._volumes.values() for each in volumes if each.is_shown]
+        sources = [Path(volume.source) for volumes in self._volumes.values() for volume in volumes if volume.is_mounted]
         self.paths = [*(image.folder for image in self._images.values()), *sources]
         self.builds = {f"image of {name}": image.id for name, image in self._images.items()}
         for name, why in file.skipped.items():
@@ -277,7 +290,9 @@ class ComposeServers:
                 why,
             )
         for name, volumes in self._volumes.items():
-            for source, target, *_ in (each for each in volumes if not each.is_shown and _has_files(each.source)):
+            for source, target, *_ in (
+                volume for volume in volumes if not volume.is_mounted and _has_files(volume.source)
+            ):
                 what = (
                     f"the files of {source} are not copied to {target} in the service {name}; "
                     "mark the volume as read-only with :ro if the server needs them"
@@ -285,11 +300,11 @@ class ComposeServers:
                 _log.warning("%s: %s", file.where, what)
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """See Servers."""
-        return self._launch(*self._file.places(nodes)[values["name"]], nodes)
+        """Return the command, environment and root file system of a node's service."""
+        return self._launch(*self._file.assignments(nodes)[values["name"]], nodes)
 
     def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
-        """Return how a one-shot service starts."""
+        """Return the command, environment and root file system of a one-shot service."""
         return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
 
     def health_check(self, name: str) -> Sequence[str]:
@@ -302,14 +317,14 @@ class ComposeServers:
         return ["/bin/sh", "-c", *words] if kind == "CMD-SHELL" else words
 
     def _launch(self, name: str, number: int, machines: Sequence[Node]) -> Launch:
-        """Each name of a service, and each fixed address, stands for the address of its first machine."""
+        """Build the Launch of one replica, mapping service names and static IPs to the machines' addresses."""
         addresses = {node.name: node.ip for node in machines}
-        hosts = {each: addresses[each] for each in self._file.replaced}
+        hosts = {replaced: addresses[replaced] for replaced in self._file.replaced}
         moved: dict[str, str] = {}
-        places = self._file.places(machines)
-        for machine, (each, replica) in places.items():
-            hosts = dict.fromkeys(self._file.names_of(each, replica), addresses[machine]) | hosts
-            moved |= dict.fromkeys(self._file.fixed_addresses(each), addresses[machine])
+        assignments = self._file.assignments(machines)
+        for machine, (service_name, replica) in assignments.items():
+            hosts = dict.fromkeys(self._file.names_of(service_name, replica), addresses[machine]) | hosts
+            moved |= dict.fromkeys(self._file.fixed_addresses(service_name), addresses[machine])
 
         def readdressed(text: object) -> str:
             return re.sub(r"\d+(\.\d+){3}", lambda found: moved.get(found[0], found[0]), str(text))
@@ -319,14 +334,16 @@ class ComposeServers:
         if entrypoint is None:
             entrypoint, command = image.entrypoint, image.command if command is None else command
         given = {key: readdressed(text) for key, text in (service.get("environment") or {}).items() if text is not None}
-        own = f"{self._file.project}-{name}-{number}" if (name, 2) in places.values() else name  # it may be their id
+        own = (
+            f"{self._file.project}-{name}-{number}" if (name, 2) in assignments.values() else name
+        )  # it may be their id
         hostname, workdir = service.get("hostname") or own, service.get("working_dir") or image.workdir
         links = (link.partition(":") for link in service.get("links") or ())
         hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
         hosts |= {host: readdressed(address) for host, address in _extra_hosts(service)}
-        mounts = {each.target: each.source for each in self._volumes[name] if each.is_shown}
-        tmpfs = [each.target for each in self._volumes[name] if each.is_tmpfs]
-        volumes = {*image.volumes, *(each.target for each in self._volumes[name])} - {*mounts, *tmpfs}
+        mounts = {volume.target: volume.source for volume in self._volumes[name] if volume.is_mounted}
+        tmpfs = [volume.target for volume in self._volumes[name] if volume.is_tmpfs]
+        volumes = {*image.volumes, *(volume.target for volume in self._volumes[name])} - {*mounts, *tmpfs}
         return Launch(
             argv=[readdressed(word) for word in (*entrypoint, *(command or ()))],
             env={**image.environment, "HOSTNAME": hostname, **given},
@@ -354,12 +371,12 @@ def _volumes(service: Service) -> list[_Volume]:
     tmpfs = service.get("tmpfs") or ()
     paths = [tmpfs] if isinstance(tmpfs, str) else tmpfs
     found = [_Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
-    for each in service.get("volumes") or ():
-        if isinstance(each, dict):
-            flags = bool(each.get("read_only")), each.get("type") == "tmpfs"
-            found.append(_Volume(each.get("source") or "", each["target"], *flags))
+    for entry in service.get("volumes") or ():
+        if isinstance(entry, dict):
+            flags = bool(entry.get("read_only")), entry.get("type") == "tmpfs"
+            found.append(_Volume(entry.get("source") or "", entry["target"], *flags))
         else:
-            source, target, *modes = each.split(":") if ":" in each else ("", each)
+            source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
             found.append(_Volume(source, target, "ro" in "".join(modes).split(",")))
     return found
 
@@ -369,17 +386,17 @@ def _has_files(source: str) -> bool:
     return source.startswith("/") and any(Path(source).glob("*"))
 
 
-def _awaited_to_end(service: Service) -> list[str]:
+def _one_shot_dependencies(service: Service) -> list[str]:
     """Return the services that must have ended before this one starts."""
     needs = service.get("depends_on")
     conditions = needs.items() if isinstance(needs, dict) else ()
-    return [name for name, each in conditions if each.get("condition") == "service_completed_successfully"]
+    return [name for name, need in conditions if need.get("condition") == "service_completed_successfully"]
 
 
 def _extra_hosts(service: Service) -> list[tuple[str, str]]:
     """Return the names and addresses in `extra_hosts`. A node has no `host-gateway`."""
     given = service.get("extra_hosts") or ()
-    pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", each, maxsplit=1) for each in given)
+    pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in given)
     return [(name, str(address).strip("[]")) for name, address in pairs if address != "host-gateway"]
 
 
@@ -388,7 +405,7 @@ def _words(command: str | list[str] | None) -> Sequence[str] | None:
 
 
 def _unescaped(value: Any) -> Any:
-    """Return what Compose printed, in which $$ stands for $."""
+    """Replace each $$ in the output of `docker compose config` by $."""
     if isinstance(value, dict):
         return {key: _unescaped(item) for key, item in value.items()}
     if isinstance(value, list):

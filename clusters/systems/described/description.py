@@ -29,7 +29,7 @@ VERSION: Final = r"\A\w[\w.+-]{0,39}\Z"
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 
 Words = str | list[str]
-"""A command: one line, or its words."""
+"""A command, as one string or as a list of arguments."""
 
 
 class ServerTable(msgspec.Struct, kw_only=True):
@@ -73,7 +73,7 @@ class ServiceTable(msgspec.Struct, kw_only=True):
 
     @property
     def is_of_compose(self) -> bool:
-        """Whether the table leaves it to the compose file how the service starts."""
+        """Whether the compose file, rather than this table, defines how the service starts."""
         return self.system is None and self.start is None and self.image is None
 
 
@@ -111,20 +111,17 @@ class _File(msgspec.Struct, kw_only=True):
 
 @dataclass(frozen=True)
 class Description:
-    """A file whose tables have the right keys.
+    """A parsed description file.
 
     Attributes:
         file: as the user named it, for messages.
         folder: absolute; the file's relative paths begin here.
-        name, version: of the system.
         defaults: the value of each option that `--option` does not set.
-        info: the facts that the file states, with the values that each option may have.
-        server, client: the tables.
+        info: the system's declared properties, including the allowed values of each option.
         requests: by facet, its table of HTTP requests.
-        status, members, digest, actions, upgrade: these tables, or None.
+        status, members, digest, actions, upgrade: the raw optional tables, or None.
         files: by kind, the globs of the files that the fault damage may hit.
-        services: their tables, by name.
-        renamed: for messages, what the file calls [server] and its keys, if `server` was made from a service's table.
+        renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
     """
 
     file: str
@@ -152,11 +149,11 @@ class Description:
 
     @property
     def placeholders(self) -> Sequence[str]:
-        """The names that every text may have."""
+        """The placeholders that any string in the description may use."""
         return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services)
 
     def where(self, section: str, key: str = "") -> str:
-        """Return a place in the file, for a message."""
+        """Return a prefix for error messages, such as "my.toml: [server] start"."""
         return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
 
     def values(self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str]) -> dict[str, Any]:
@@ -164,20 +161,19 @@ class Description:
 
         Args:
             node: one of the nodes, or a proxy with its name. The machine of a service counts as a first node.
-            nodes: of the cluster.
             chosen: the version and the options of the run.
         """
-        names = [each.name for each in nodes]
+        names = [peer.name for peer in nodes]
 
         def own(one: Node) -> dict[str, Any]:
             at = names.index(one.name) if one.name in names else 0
             return {**chosen, "name": one.name, "ip": one.ip, "index": at + 1, "index0": at, "folder": one.folder}
 
-        peers = {each.name: templates.fill(self.server.peer, own(each)) for each in nodes}
-        words = {each.name: templates.fill_words(self.server.peer.split(), own(each)) for each in nodes}
+        peers = {peer.name: templates.fill(self.server.peer, own(peer)) for peer in nodes}
+        words = {peer.name: templates.fill_words(self.server.peer.split(), own(peer)) for peer in nodes}
         return own(node) | {
-            "peers:words": [word for each in words.values() for word in each],
-            "others:words": [word for name, each in words.items() if name != node.name for word in each],
+            "peers:words": [word for peer_words in words.values() for word in peer_words],
+            "others:words": [word for name, peer_words in words.items() if name != node.name for word in peer_words],
             "peers": self.server.separator.join(peers.values()),
             "others": self.server.separator.join(peer for name, peer in peers.items() if name != node.name),
             "first": nodes[0].ip,
@@ -186,13 +182,13 @@ class Description:
         }
 
     def member_values(self, own: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the values of OF_A_MEMBER, for a step that is about the node with these values."""
+        """Return the {member.*} placeholders for a node, given that node's own placeholders."""
         given = {**own, "peer": templates.fill(self.server.peer, own)}
         return {name: given[name.removeprefix("member.")] for name in OF_A_MEMBER}
 
 
 def read_description(file: str) -> Description:
-    """Read a file.
+    """Read and validate a description file.
 
     Raises:
         UsageError: it cannot be read, is not TOML, or has a wrong key.
@@ -217,7 +213,7 @@ def read_description(file: str) -> Description:
                 f"digits, underscores and hyphens. These names are reserved: {', '.join(_RESERVED)}"
             )
             raise UsageError(f"{file}: [options] has an invalid option {name!r}", hint)
-    for glob in (each for globs in top.files.values() for each in globs):
+    for glob in (pattern for globs in top.files.values() for pattern in globs):
         if not glob or glob.startswith(("/", "{")) or ".." in glob.split("/"):
             raise UsageError(
                 f"{file}: [files] has an invalid glob {glob!r}",
@@ -264,17 +260,19 @@ def _services(top: _File, file: str) -> dict[str, ServiceTable]:
 
 
 def default_name(file: str) -> str:
-    """Return the name of what a description without the key `name` describes."""
+    """Return the default system name: the file's stem, or the folder's name for kingslayer.toml."""
     path = Path(file).absolute()
     return (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server"
 
 
 def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
-    """Return the facts of a file. `register` is its table [client.register], if it has one."""
+    """Build the SystemInfo of a description. `register` is its table [client.register], or None."""
     is_table = isinstance(register, dict)
     used = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
     return SystemInfo(
-        options={name: tuple(map(str, each)) if isinstance(each, list) else () for name, each in top.options.items()},
+        options={
+            name: tuple(map(str, value)) if isinstance(value, list) else () for name, value in top.options.items()
+        },
         small={name: str(value) for name, value in top.small.items()},
         failover_s=top.failover_s,
         nodes_min=top.nodes_min or 1,
@@ -293,7 +291,7 @@ def _info(top: _File, server: ServerTable, client: ClientTable, register: Any) -
 
 
 def _take_digest_lines(top: _File, file: str) -> Sequence[str]:
-    """Remove the key `lines` from [digest] and return it. Without other keys, the nodes cannot be asked."""
+    """Remove the key `lines` from [digest] and return it. Drop the table if that leaves it empty."""
     if not (isinstance(top.digest, dict) and "lines" in top.digest):
         return ()
     lines, top.digest = top.digest.pop("lines"), top.digest or None

@@ -14,10 +14,9 @@ from kingslayer.clusters.systems.described.templates import Values
 
 
 class Digests:
-    """Asks for the newest checksum, or with the step `earlier` for that of the state `{at}`.
+    """Fetches a node's latest checksum, or the checksum at revision `{at}` if the step `earlier` is defined.
 
     Args:
-        description: of a system with the table [digest].
         values: returns the values of the placeholders for a node.
 
     Raises:
@@ -34,10 +33,10 @@ class Digests:
         self._earlier = None if earlier is None else step_of(earlier, description, f"{where} earlier", ["at"])
 
     async def ask(self, node: Node, at: Any = None) -> NodeDigest:
-        """See HasDigest."""
+        """Return a node's checksum: the one at `at` if the server supports that, and otherwise the latest."""
         step = self._newest.step if at is None or self._earlier is None else self._earlier
         reply = await step(values := {**self._values(node), "at": at})
-        at, digest = (self._newest.places[key].read(reply, values) for key in ("at", "digest"))
+        at, digest = (self._newest.paths[key].read(reply, values) for key in ("at", "digest"))
         if at is None or digest is None:
             raise unreadable(
                 f"{self.where}: the value for `at` or `digest` is null in the response {shown(reply.body)}"

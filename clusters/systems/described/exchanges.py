@@ -1,4 +1,4 @@
-"""Lets a caller hear what a described client sent and received, so that an error can show both."""
+"""Captures the requests and responses of a described client, so that error messages can quote them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _heard: Final[ContextVar[list[str] | None]] = ContextVar("heard", default=None)
 
 @contextmanager
 def listening() -> Iterator[list[str]]:
-    """Return a list that gets a line for each request and each answer of the current task inside the block."""
+    """Capture the current task's requests and responses inside the block, as a list of lines."""
     lines: list[str] = []
     token = _heard.set(lines)
     try:
@@ -28,18 +28,18 @@ def listening() -> Iterator[list[str]]:
 
 
 def tell(label: str, *parts: Any) -> None:
-    """Pass a request or an answer to the listener, if there is one."""
+    """Record a request or a response, if a `listening` block is active."""
     if (lines := _heard.get()) is not None:
         words = (part if isinstance(part, str) else shown(part) for part in parts)
         lines.append(f"{label + ':':8} {' '.join(words)}".rstrip())
 
 
 def is_answered(lines: Sequence[str]) -> bool:
-    """Return whether the last request among the lines of `listening` has an answer."""
+    """Return whether the last captured request got a response."""
     return bool(lines) and lines[-1].startswith("answer:")
 
 
 def shown(value: Any) -> str:
-    """Return the beginning of an answer in one line, for a message."""
+    """Format a value as one truncated line, for an error message."""
     data = value if isinstance(value, bytes) else msgspec.json.encode(value)
     return " ".join(cut(data.decode(errors="replace"), SHOWN_CHARS).split())

@@ -1,4 +1,4 @@
-"""Any facet on top of a channel: HTTP requests, or a client program."""
+"""A generic facet client, which sends each method call as an HTTP request or to a client program."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ class Channel(Protocol):
     source: str
 
     async def open(self) -> None:
-        """Connect."""
+        """Connect to the node."""
 
     async def close(self) -> None:
-        """Disconnect."""
+        """Disconnect from the node."""
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """Do one call, once, and return its result as JSON.
+        """Send one call without retrying, and return its result as JSON.
 
         Raises:
             OpError, Unsupported: there is no result.
@@ -66,9 +66,8 @@ class DescribedFacet:
     """An object with the methods of a facet, each of which goes through a channel.
 
     Args:
-        facet: its name, such as "lock".
-        channel: not opened yet.
-        timeout_s: of a claim. Many task queues take it with the claim or the heartbeat, and not with the task.
+        facet: a name such as "lock".
+        timeout_s: the claim timeout. Many task queues expect it in the claim or heartbeat rather than in the task.
     """
 
     def __init__(self, facet: str, channel: Channel, features: Features = FULL, timeout_s: float = 1.0) -> None:
@@ -81,11 +80,11 @@ class DescribedFacet:
             setattr(self, name, partial(self._stream if method.is_stream else self._call, method))
 
     async def open(self) -> None:
-        """Connect."""
+        """Connect to the node."""
         await self._channel.open()
 
     async def close(self) -> None:
-        """Disconnect."""
+        """Disconnect from the node."""
         await self._channel.close()
 
     async def _call(self, method: Method, *given: Any) -> Any:
@@ -133,7 +132,7 @@ class DescribedFacet:
             raise ContractError(what, hint) from None
 
     def _typed(self, method: Method, arguments: Arguments, result: Any) -> Any:
-        """Return a result with the type that its method has."""
+        """Convert a JSON result to the method's return type."""
         if method.returns is types.NoneType:
             return None
         if method.returns is Any:

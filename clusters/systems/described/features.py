@@ -1,4 +1,4 @@
-"""Reads the optional parts of each facet from a description: those that it states, and those that its requests show."""
+"""Determines the optional features of each facet, as declared in a description or inferred from its requests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.described.templates import names_in
 
 PAGE: Final = "`kingslayer docs reference-features`"
 SESSION: Final = "session"
-"""An optional request that comes before a grant, and the placeholder of its result."""
+"""The name of the optional request that opens a session, and of the placeholder for the session's id."""
 WITH_SESSIONS: Final = ("lock", "election", "tasks")
 
 _TTLS: Final = ("ttl_s", "ttl_ms", "task.timeout_s", "task.timeout_ms")
@@ -34,7 +34,7 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
     """Return the features by facet, and remove their keys from the tables of requests.
 
     Args:
-        of_program: the facets of the client program. Their tables have only those keys.
+        of_program: the facets that the client program implements. Their tables may only declare features.
 
     Raises:
         UsageError: the description is wrong.
@@ -46,7 +46,8 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             continue
         if isinstance(raw, dict) and "watch" in raw:
             raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
-        known = [*functions_of(facet), *[SESSION] * (facet in WITH_SESSIONS), *Features.__struct_fields__]
+        sessions = [SESSION] if facet in WITH_SESSIONS else []
+        known = [*functions_of(facet), *sessions, *Features.__struct_fields__]
         if facet == "register":
             known = [*functions_of(facet), "create", "has"]
         require_keys(raw, known, (), where)
@@ -75,7 +76,7 @@ def _of_requests(facet: str, raw: Mapping[str, Any], stated: Features, where: st
         parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
         grants = [name for name in ("acquire", "try_acquire", "campaign") if name in raw]
         has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
-        if grants and not (is_whole or has_ttl or stated.ttl_s or not stated.expires):
+        if grants and stated.expires and not (is_whole or has_ttl or stated.ttl_s):
             raise UsageError(
                 f"{where} does not say how long a hold lasts",
                 'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
@@ -108,6 +109,6 @@ def _result(raw: Mapping[str, Any], name: str) -> Any:
 
 
 def _returns(raw: Mapping[str, Any], name: str, field: str) -> bool:
-    """Return whether a request reads a field. One location for the whole result promises its term or its epoch."""
+    """Return whether a request's `result` includes a field. A single path implies `term` and `epoch`."""
     result = _result(raw, name)
     return field in result if isinstance(result, dict) else result is not None and field in ("term", "epoch")

@@ -31,7 +31,7 @@ PAUSE_S: Final = 0.1
 TTL_S: Final = 3.0
 READS_MAX: Final = 50
 WRITTEN, SWAPPED, NEVER_WRITTEN = 71, 72, 73
-"""Values that a request is unlikely to have in place of a placeholder."""
+"""Unusual values, so that a request with a hard-coded value does not pass by accident."""
 
 
 class Caller(Protocol):
@@ -124,7 +124,7 @@ async def _tasks(call: Call, key: str) -> None:
 
 
 async def _one_task(call: Call, name: str) -> str:
-    """Submit a task and complete it, together with those that earlier tries have left. Return what its claim named."""
+    """Submit, claim and complete a task, and return the claimed id. Leftover tasks are completed, too."""
     chosen = await call("submit", Task(name, payload=name, retries_max=3, timeout_s=call.features.ttl_s or TTL_S))
     if "server_ids" in call.features and type(chosen) not in (str, int):
         raise _NoId(f"it returned {shown(chosen)} as the id of the task")
@@ -174,7 +174,7 @@ async def require_answers(
     """Wait until one of the nodes answers the first calls of a facet. It may be that only the leader serves.
 
     Raises:
-        ContractError: none does.
+        ContractError: no node answers within PATIENCE_S.
     """
     loop = asyncio.get_running_loop()
     end_s = loop.time() + PATIENCE_S

@@ -26,8 +26,7 @@ class HttpChannel:
     """Sends the requests of one client to one node; see Channel.
 
     Args:
-        operations: of the facet, by name.
-        values: of the placeholders that the node and the run give.
+        values: the placeholder values for this node and run.
         source: the file and the table, for messages.
     """
 
@@ -39,28 +38,28 @@ class HttpChannel:
         self._connections = {port: HttpConnection(f"{values['ip']}:{port}") for port in ports}
 
     async def open(self) -> None:
-        """Connect."""
+        """Open one connection to each port that the requests use."""
         for connection in self._connections.values():
             await connection.open()
 
     async def close(self) -> None:
-        """Disconnect."""
+        """Close all connections."""
         for connection in self._connections.values():
             await connection.close()
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a method's request, and return the result in its response."""
         return (await self._send(method.name, arguments)).result()
 
     def stream(self, method: Method, arguments: Arguments) -> AsyncIterator[Any]:
-        """See Channel."""
+        """Raise Unsupported: a stream cannot be described as an HTTP request."""
         raise Unsupported
 
     async def _new_session(self, arguments: Arguments) -> Any:
         """Return the id of a new session; None if the description has no such request.
 
         Raises:
-            Definite: there is no answer. A session alone holds nothing.
+            Definite: the request failed. Even if it created a session, that session holds nothing.
         """
         if SESSION not in self._operations:
             return None
@@ -70,7 +69,7 @@ class HttpChannel:
             raise Definite(f"the request `{SESSION}` failed: {error.error}") from None
 
     async def _send(self, name: str, arguments: Arguments) -> _Answer:
-        """Send the request with this name, once. Return an answer that says yes or no, or raise what `ask` does."""
+        """Send the named request once. Return an `ok` or `no` response, and raise for any other outcome."""
         if (operation := self._operations.get(name)) is None:
             raise Unsupported
         values = self._values | _flat(arguments)
@@ -83,7 +82,7 @@ class HttpChannel:
 
 
 class _Answer(NamedTuple):
-    """A reply that says yes or no, with the operation and the values of its request."""
+    """An `ok` or `no` response, with the operation and the placeholder values of its request."""
 
     operation: Operation
     reply: Reply
@@ -97,12 +96,12 @@ class _Answer(NamedTuple):
         return self.operation.result(self.reply, self.values)
 
     def at(self, key: str, *, may_lack: bool = False) -> Any:
-        """Return what stands at one of the operation's further places; see Place.read."""
-        return self.operation.places[key].read(self.reply, self.values, may_lack=may_lack)
+        """Extract an extra field, such as `version` or `receipt`, from the response."""
+        return self.operation.paths[key].read(self.reply, self.values, may_lack=may_lack)
 
 
 class _Seen(NamedTuple):
-    """What a read returned."""
+    """The key, value and version that a read returned."""
 
     key: Any
     value: Any
@@ -110,7 +109,7 @@ class _Seen(NamedTuple):
 
 
 class RegisterChannel(HttpChannel):
-    """A register, whose cas may compare versions.
+    """The channel of a register. It also supports a cas that compares versions instead of values.
 
     Such a cas sends the version with which this client last read the old value; if there is none, it reads first. That
     is sound because one version of a key has one value: if the server accepts the version, the value was the old one.
@@ -124,7 +123,7 @@ class RegisterChannel(HttpChannel):
         self._seen: _Seen | None = None
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a register call. A cas may use the `create` request, or read the version first."""
         if method.name == "cas" and arguments["old"] is None:
             if CREATE in self._operations:
                 return (await self._send(CREATE, arguments)).result()
@@ -176,14 +175,14 @@ class RegisterChannel(HttpChannel):
 
 
 class LockChannel(HttpChannel):
-    """A lock. Each grant has its own session, so that renewing or ending one affects no other lock."""
+    """The channel of a lock. Each grant has its own session, so renewing or releasing it affects no other lock."""
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._sessions: dict[str, Any] = {}
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a lock call. An acquisition opens a session, which later calls on its grant reuse."""
         if method.name not in self._operations:
             raise Unsupported
         if method.struct is not Grant:
@@ -197,14 +196,14 @@ class LockChannel(HttpChannel):
 
 
 class ElectionChannel(HttpChannel):
-    """An election, which remembers the lease, the session and the time to live of each campaign."""
+    """The channel of an election. It remembers the lease, session and TTL of each successful campaign."""
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._won: dict[str, Arguments] = {}
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send an election call, with the lease and session of the last successful campaign."""
         election, lease = arguments["election"], f"leadership.{LEASE}"
         known = self._won.get(election, {lease: None}) | arguments
         if method.name == "campaign":
@@ -218,12 +217,12 @@ class ElectionChannel(HttpChannel):
 
 
 class TasksChannel(HttpChannel):
-    """A task queue. Each claim has its own session, such as the registration of a worker."""
+    """The channel of a task queue. Each claim opens its own session, such as a worker registration."""
 
     _session: Any = None
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a task call. An empty response to a claim means that there is no task."""
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
@@ -235,16 +234,16 @@ class TasksChannel(HttpChannel):
 
 
 class QueueChannel(HttpChannel):
-    """A queue, which remembers the last delivery for `acknowledge`."""
+    """The channel of a queue. It remembers the last delivery for `acknowledge`."""
 
     _delivery: Arguments | None = None
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a queue call. `acknowledge` refers to the last dequeued message."""
         if method.name == "dequeue":
             answer = await self._send("dequeue", arguments)
             if (value := answer.result()) is not None:
-                self._delivery = {"value": value} | {key: answer.at(key) for key in answer.operation.places}
+                self._delivery = {"value": value} | {key: answer.at(key) for key in answer.operation.paths}
             return value
         if method.name == "acknowledge":
             if self._delivery is None:
@@ -254,17 +253,17 @@ class QueueChannel(HttpChannel):
 
 
 class LogChannel(HttpChannel):
-    """A log, whose offsets begin at 1 for kingslayer, wherever they begin for the server."""
+    """The channel of a log. It converts the server's offsets to 1-based ones."""
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
-        """See Channel."""
+        """Send a log call, translating offsets in both directions."""
         shift = 1 - self._operations["send"].first_offset
         if method.name == "send":
             return self._converted(await super().ask(method, arguments), int) + shift
         answer = await self._send("poll", arguments | {"offset": arguments["offset"] - shift})
         items = self._converted(answer.result(), list[Any] | None) or []
-        if places := answer.operation.places:
-            items = [[places[key].read_item(item, answer.values) for key in ("offset", "message")] for item in items]
+        if paths := answer.operation.paths:
+            items = [[paths[key].read_item(item, answer.values) for key in ("offset", "message")] for item in items]
         return [(offset + shift, message) for offset, message in self._converted(items, list[tuple[int, int]])]
 
     def _converted(self, value: Any, kind: Any) -> Any:
@@ -288,7 +287,7 @@ CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
 
 
 def _has_nothing(reply: Reply) -> bool:
-    """Return whether a body is empty, or JSON without a value, such as {"task": null}. Any value may be an error."""
+    """Return whether the body is empty, or is JSON with only empty values, such as {"task": null}."""
 
     def is_empty(found: Any) -> bool:
         return all(map(is_empty, found.values())) if isinstance(found, dict) else found in (None, [])
@@ -300,7 +299,7 @@ def _has_nothing(reply: Reply) -> bool:
 
 
 def _flat(arguments: Arguments) -> Arguments:
-    """Return the arguments, and each field of a struct among them, such as grant.id."""
+    """Flatten a call's arguments into placeholder values, such as {grant.id} and {ttl_ms}."""
     values = dict(arguments)
     for name, value in arguments.items():
         if isinstance(value, msgspec.Struct):

@@ -9,7 +9,7 @@ from kingslayer.clusters.systems.described.operations import NEVER_REFUSED
 
 
 def idle_keys(description: Description) -> Iterator[str]:
-    """Yield a warning for each such key. Earlier releases accepted them, so they are not errors."""
+    """Yield a warning for each key that has no effect. They are not errors, because earlier releases allowed them."""
     client, server, status = description.client, description.server, description.status
 
     def idle(section: str, key: str, why: str) -> str:
@@ -19,8 +19,8 @@ def idle_keys(description: Description) -> Iterator[str]:
         yield idle("client", "env", "there is no `program`")
     if client.program is None and client.speaks is None and client.facets:
         yield idle("client", "facets", "there is neither `program` nor `speaks`")
-    for key in ("not_leader", "redirect", "fail") if not description.requests else ():
-        if getattr(client, key) is not None:
+    for key in ("not_leader", "redirect", "fail"):
+        if not description.requests and getattr(client, key) is not None:
             yield idle("client", key, "no operation is described as an HTTP request")
     if not client.cas and "cas" in description.requests.get("register", ()):
         yield idle("client.register", "cas", "[client] has cas = false")

@@ -22,7 +22,7 @@ from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_
 from kingslayer.clusters.systems.shared.server import LOG, log_tail
 
 KEPT: Final = (LOG, "lost+found", ".kingslayer-canary")
-"""What stays in the folder of a node that has left."""
+"""The files that are kept when a removed member's data is erased."""
 
 
 class _MembersTable(msgspec.Struct, kw_only=True):
@@ -33,7 +33,7 @@ class _MembersTable(msgspec.Struct, kw_only=True):
 
 
 class Host(Protocol):
-    """What changes of members need of the system; system.py describes it."""
+    """The part of DescribedSystem that membership changes and actions use."""
 
     @property
     def nodes(self) -> Sequence[Node]:
@@ -43,21 +43,17 @@ class Host(Protocol):
         """Return the values of the placeholders for a node."""
 
     async def start_anew(self, node: Node, contact: Node) -> None:
-        """Start the server of a node with an empty folder, as one that joins through another node."""
+        """Start a node with an empty folder, and let it join the cluster through `contact`."""
 
     async def ready(self, node: Node) -> bool:
-        """See System."""
+        """Return whether the node passes its `ready` check."""
 
 
 class Members:
-    """Changes the members with the steps of a description. Each step is sent to one node after the other.
-
-    Args:
-        description: of a system with the table [members].
-        host: the system.
+    """Adds and removes cluster members with the steps in [members], trying each step on the nodes in turn.
 
     Attributes:
-        has_ids: whether the list says where the id of a member stands.
+        has_ids: whether the `list` step gives a path to each member's id.
 
     Raises:
         UsageError: the description is wrong.
@@ -71,18 +67,18 @@ class Members:
             raise UsageError(
                 f"{where} does not work with a compose file", "use `image` and `start` in [server] instead of `compose`"
             )
-        if all(each is None for each in (given.announce, given.add, server.join, server.first)):
+        if all(step is None for step in (given.announce, given.add, server.join, server.first)):
             hint = "add an `announce` or `add` step to [members], or a `join` command to [server]"
             raise UsageError(f"{where} does not say how a node joins the cluster", hint)
         self._list = Question(given.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
         self.has_ids = isinstance(given.list, dict) and "id" in given.list
-        known = [*OF_A_MEMBER, *[MEMBER_ID] * self.has_ids]
+        known = (*OF_A_MEMBER, MEMBER_ID) if self.has_ids else OF_A_MEMBER
         self._remove = step_of(given.remove, description, f"{where} remove", known)
         self._announce = _steps(given.announce, description, f"{where} announce", OF_A_MEMBER)
         self._add = _steps(given.add, description, f"{where} add", known)
 
     async def members(self, node: Node) -> frozenset[str]:
-        """See HasMembership."""
+        """Return the names of the members that a node lists."""
         return frozenset(await self.ids(node))
 
     async def ids(self, node: Node) -> dict[str, Any]:
@@ -91,14 +87,14 @@ class Members:
         One node leaves at a time. So a shorter list is a misread answer, which must not cost a member its data.
 
         Raises:
-            OSError, OpError: the node does not tell.
+            OSError, OpError: the node returns no usable list.
         """
-        values, places, nodes = self._host.values(node), self._list.places, self._host.nodes
-        listed = places["result"].read(await self._list.step(values), values)
+        values, paths, nodes = self._host.values(node), self._list.paths, self._host.nodes
+        listed = paths["result"].read(await self._list.step(values), values)
         found = {}
         for item in _items(listed):
-            if name := _node_in(places["node"].read_item(item, values), nodes):
-                found[name] = places["id"].read_item(item, values)
+            if name := _node_in(paths["node"].read_item(item, values), nodes):
+                found[name] = paths["id"].read_item(item, values)
         if len(found) < max(1, len(nodes) - 1):
             raise unreadable(
                 f"{self.where} list: the member list contains only {len(found)} of {len(nodes)} nodes: {shown(listed)}"
@@ -106,7 +102,7 @@ class Members:
         return found
 
     async def remove(self, node: Node) -> None:
-        """See HasMembership. The data are deleted only when a majority of all nodes no longer lists the member."""
+        """Remove a member, and erase its data once a majority of all nodes no longer lists it."""
         others = self._others(node)
         agreed: set[str] = set()
 
@@ -114,32 +110,36 @@ class Members:
             ids = await self.ids(asked)
             if node.name in ids:
                 agreed.discard(asked.name)
-                await self._remove(self._about(node, asked, ids))
+                await self._remove(self._step_values(node, asked, ids))
                 raise OSError(f"its member list still contains {node.name}")
             if asked is not node:
                 agreed.add(asked.name)
             if len(agreed) <= len(self._host.nodes) // 2:
                 raise _NotYet
 
-        await self._until([*others, node], leave, f"{node.name} could not be removed")
+        await self._retry_on_nodes([*others, node], leave, f"{node.name} could not be removed")
         kept = [word for name in KEPT for word in ("!", "-name", name)]
         top = [f"{node.folder}/", "-mindepth", "1", "-maxdepth", "1"]
         await erase(node, ["find", *top, *kept, "-exec", "rm", "-rf", "{}", "+"])
 
     async def add(self, node: Node) -> None:
-        """See HasMembership. If the new server ends, as after it asked a follower, it joins through the next node."""
+        """Add a node to the cluster. If its server exits while joining, retry through the next node."""
         others = self._others(node)
         if await node.state() == "running" and await self._is_member(node):
             return
         for contact in others:
             await self.remove(node)  # an earlier try may have added it
             for step in self._announce:
-                await self._until(others, partial(self._do, step, node), f"{node.name} could not be announced")
+                await self._retry_on_nodes(others, partial(self._do, step, node), f"{node.name} could not be announced")
             await self._host.start_anew(node, contact)
             try:
                 for step in self._add:
-                    await self._until(others, partial(self._do, step, node), f"{node.name} could not be added", node)
-                await self._until(others, partial(self._require_joined, node), f"{node.name} did not join", node)
+                    await self._retry_on_nodes(
+                        others, partial(self._do, step, node), f"{node.name} could not be added", node
+                    )
+                await self._retry_on_nodes(
+                    others, partial(self._require_joined, node), f"{node.name} did not join", node
+                )
                 return
             except _Ended:
                 continue
@@ -154,11 +154,11 @@ class Members:
         async def look(asked: Node) -> None:
             listed.update(await self.ids(asked))
 
-        await self._until(self._others(node), look, f"no node said whether {node.name} is a member")
+        await self._retry_on_nodes(self._others(node), look, f"no node said whether {node.name} is a member")
         return node.name in listed
 
     async def _do(self, step: Step, node: Node, asked: Node) -> None:
-        await step(self._about(node, asked, await self.ids(asked)))
+        await step(self._step_values(node, asked, await self.ids(asked)))
 
     async def _require_joined(self, node: Node, asked: Node) -> None:
         if node.name not in await self.ids(asked):
@@ -166,17 +166,17 @@ class Members:
         if not await self._host.ready(node):
             raise OSError(f"its member list contains the new member, but the `ready` check fails on {node.name}")
 
-    def _about(self, member: Node, asked: Node, ids: Values) -> Values:
+    def _step_values(self, member: Node, asked: Node, ids: Values) -> Values:
         about = self._description.member_values(self._host.values(member))
         return {**self._host.values(asked), **about, MEMBER_ID: ids.get(member.name, "")}
 
     def _others(self, node: Node) -> list[Node]:
-        return [each for each in self._host.nodes if each.name != node.name]
+        return [other for other in self._host.nodes if other.name != node.name]
 
-    async def _until(
+    async def _retry_on_nodes(
         self, nodes: Sequence[Node], ask: Callable[[Node], Awaitable[None]], what: str, needed: Node | None = None
     ) -> None:
-        """Ask one node after the other, until that succeeds.
+        """Call `ask` on the nodes in turn until it succeeds.
 
         Raises:
             ClusterError: it does not within CHANGE_TIMEOUT_S. The message has the last answer of each node.
@@ -198,13 +198,13 @@ class Members:
                 break
             if len(reasons) == len(nodes):  # the first round is quick, to reach a leader that is about to step down
                 await asyncio.sleep(POLL_S)
-        told = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
+        last_results = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())
         hint = (
             "check the requests in [members]. kingslayer retries them, "
             "so if the server answers a repeated request with a different status, add that status to `ok`"
         )
         raise ClusterError(
-            f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {told}", hint
+            f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {last_results}", hint
         )
 
 
@@ -217,9 +217,11 @@ class _Ended(Exception):
 
 
 def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[Step]:
-    """Return the steps of a key that may be missing, or may be a list of tables."""
-    are_several = isinstance(raw, list) and raw and all(isinstance(each, dict) for each in raw)
-    return [step_of(each, description, where, more) for each in (raw if are_several else [raw] * (raw is not None))]
+    """Parse an optional key that holds one step or a list of steps."""
+    if raw is None:
+        return []
+    are_several = isinstance(raw, list) and raw and all(isinstance(item, dict) for item in raw)
+    return [step_of(item, description, where, more) for item in (raw if are_several else [raw])]
 
 
 def _items(listed: Any) -> Sequence[Any]:
@@ -230,7 +232,7 @@ def _items(listed: Any) -> Sequence[Any]:
 
 
 def _node_in(entry: Any, nodes: Sequence[Node]) -> str | None:
-    """Return the one node that an entry names: by its address, or else by its name, or else by its number alone."""
+    """Return the node that a member list entry refers to, matching by IP, then by name, then by index."""
     text = entry if isinstance(entry, str) else msgspec.json.encode(entry).decode()
     for pattern in (r"(?<![\w.]){ip}(?!\w)", r"(?<!\w){name}(?!\w)", r"\A{index}\Z"):
         named = [

@@ -14,22 +14,21 @@ import msgspec
 from kingslayer.api.facets import functions_of
 
 BUILT_IN: Final = {"lock": "acquire", "election": "watch"}
-"""By facet, the method that a description may leave out: it is built from try_acquire, or from leader."""
+"""The optional method of each facet that is emulated by polling `try_acquire` or `leader`."""
 
 GIVEN: Final = {"acquire": {"key": "key"}, "try_acquire": {"key": "key"}, "campaign": {"id": "candidate"}}
-"""By method, the fields of its result that only repeat an argument, so that no answer has to."""
+"""For each method, the result fields that are copied from its arguments, as {field: argument}."""
 
 DEFAULTED: Final = {"claim": "worker", "offer": "worker", "steal": "worker", "grant": "ttl_s"}
-"""By method, a field of its result that is the argument of the same name, unless the answer has it."""
+"""For each method, a result field that defaults to the argument of the same name."""
 
 
 class Method(NamedTuple):
-    """A method of a facet.
+    """The signature of a facet's method.
 
     Attributes:
         facet, name: such as "lock" and "extend".
         arguments: their types, by name, in order.
-        defaults: of the arguments that have one.
         returns: the type of its result; of each item, if it is a stream.
         is_stream: whether it yields items.
     """
@@ -48,7 +47,7 @@ class Method(NamedTuple):
 
     @property
     def struct(self) -> type[msgspec.Struct] | None:
-        """The struct that it returns; None if it returns something else."""
+        """The struct type that the method returns; None for any other type."""
         kinds = typing.get_args(self.returns) if self.may_be_none else (self.returns,)
         return next((kind for kind in kinds if is_struct(kind)), None)
 
@@ -64,7 +63,9 @@ def methods_of(facet: str, *, has_server_ids: bool = False) -> Mapping[str, Meth
             returns = types.NoneType
         is_stream = typing.get_origin(returns) is AsyncIterator
         parameters = inspect.signature(function).parameters.values()
-        defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+        defaults = {
+            parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty
+        }
         item = typing.get_args(returns)[0] if is_stream else returns
         found[name] = Method(facet, name, arguments, defaults, item, is_stream)
     return found

@@ -1,4 +1,4 @@
-"""The tables such as [client.register]: the HTTP request of each method, and the places of its result."""
+"""Tables such as [client.register]: each method's HTTP request, and how to extract its result."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.features import SESSION, WITH_SESSIONS
 from kingslayer.clusters.systems.described.methods import BUILT_IN, DEFAULTED, GIVEN, Method, is_struct, methods_of
-from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults, Place, Request, RequestTable
+from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults, Request, RequestTable, ResponsePath
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.shared.http import Reply
 
 CREATE: Final = "create"
-"""An optional request of a register: the cas that expects no value. Many servers have another request for that."""
+"""The optional request that creates a key only if it is missing. It replaces a cas from None."""
 
 GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
 """The methods that need a session first, if the description has that request."""
@@ -32,7 +32,7 @@ OLD_VERSION: Final = "old.version"
 """The placeholder of a cas that compares versions. `read` says where its answer has the version."""
 
 NEVER_REFUSED: Final = ("write", "enqueue", "acknowledge")
-"""These return nothing, and no server answers them with "no". So their `result` means nothing."""
+"""The methods that return nothing and cannot be refused, so their `result` key is ignored."""
 
 FURTHER: Final = {
     "cas": ("observed",),
@@ -42,7 +42,7 @@ FURTHER: Final = {
     "send": ("first_offset",),
     "status": ("states",),
 }
-"""By method, the keys that only its request has."""
+"""The extra keys that the request table of each method accepts."""
 
 
 class _OperationTable(RequestTable, kw_only=True):
@@ -57,19 +57,17 @@ class _OperationTable(RequestTable, kw_only=True):
 
 
 class Operation:
-    """The request of one method, and the places of its result.
+    """One method's HTTP request, and the paths that extract its result from the response.
 
     Args:
-        method: of the facet.
         raw: the table of the request, or just its line.
-        defaults: of [client].
         known: the placeholders besides the method's arguments.
         where: the file and the key, for messages.
 
     Attributes:
-        places: by key, the places that the table gives besides `result`.
-        first_offset: of a log, as the server counts.
-        states: of a task, by the server's names for them.
+        paths: the response paths other than `result`, by key.
+        first_offset: the offset that the server gives to the first message of a log.
+        states: maps the server's names of task states to ours.
         may_create: False for a cas whose table has `create = false`.
 
     Raises:
@@ -80,24 +78,24 @@ class Operation:
         given = table({"request": raw} if isinstance(raw, str) else raw, _OperationTable, where)
         known = [*_placeholders(method), "client", *known]
         self.request = Request(given, defaults, known, where)
-        self.places = _further_places(method, given, known, where)
+        self.paths = _extra_paths(method, given, known, where)
         self.may_create, self._lists_no = True, given.no is not None
         self.first_offset = 1 if given.first_offset is None else given.first_offset
         self.states, self.reads_headers = given.states or {}, HEADER in str(given.result)
         if method.name in ("submit", SESSION) and isinstance(given.result, dict):
             require_keys(given.result, ["id"], ["id"], f"{where} result")
             given.result = given.result["id"]
-        self._fields: dict[str, Place] | None = None
-        self._whole: Place | None = None
-        self._succeeded: Place | None = None
+        self._fields: dict[str, ResponsePath] | None = None
+        self._whole: ResponsePath | None = None
+        self._succeeded: ResponsePath | None = None
         if method.returns is types.NoneType and isinstance(given.result, str) and method.name not in NEVER_REFUSED:
-            self._succeeded = Place(given.result, known, where)
+            self._succeeded = ResponsePath(given.result, known, where)
         elif method.struct is not None and not isinstance(given.result, str):
             self._fields = _fields(method, given.result or {}, known, where)
         elif isinstance(given.result, dict):
             raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
         elif given.result is not None or method.returns not in (bool, types.NoneType):
-            self._whole = Place(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
+            self._whole = ResponsePath(given.result or "", known, where, is_stored=method.name in ("read", "dequeue"))
         has_id = self._fields is None or "id" in self._fields or {"client", SESSION} & self.request.placeholders
         if method.struct is Grant and not has_id:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
@@ -114,15 +112,15 @@ class Operation:
         return str(said).lower() == "false" or (str(said) == "0" and not self._lists_no)
 
     def result(self, reply: Reply, values: Values) -> Any:
-        """Return the result in a reply that says that the operation happened."""
+        """Extract the result from a successful response."""
         if self._fields is not None:
-            return {name: place.read(reply, values) for name, place in self._fields.items()}
+            return {name: path.read(reply, values) for name, path in self._fields.items()}
         return self._whole and self._whole.read(reply, values)
 
     def observed(self, reply: Reply, values: Values) -> Any:
         """Return the value that a refused cas saw; msgspec.UNSET if the reply does not tell."""
-        place = self.places.get("observed")
-        return msgspec.UNSET if place is None else place.read(reply, values, may_lack=True)
+        path = self.paths.get("observed")
+        return msgspec.UNSET if path is None else path.read(reply, values, may_lack=True)
 
 
 def operations_of(
@@ -153,10 +151,14 @@ def operations_of(
         _check_missing(raw["read"], defaults, where)
     found = {
         name: Operation(
-            methods[name], each, defaults, [*known, *_remembered(name, raw), *_of_session(name, raw)], f"{where} {name}"
+            methods[name],
+            request,
+            defaults,
+            [*known, *_remembered(name, raw), *_of_session(name, raw)],
+            f"{where} {name}",
         )
-        for name, each in raw.items()
-        if not (name == CREATE and each is False)
+        for name, request in raw.items()
+        if not (name == CREATE and request is False)
     }
     if raw.get(CREATE) is False:
         found["cas"].may_create = False
@@ -164,7 +166,7 @@ def operations_of(
 
 
 def _check_cas(raw: Mapping[str, Any], where: str) -> None:
-    """Check that the requests of a register agree on how it compares."""
+    """Check that a register's `read`, `cas` and `create` requests are consistent with each other."""
     used, has_version = names_in(raw.get("cas")), bool(_remembered("cas", raw))
     if CREATE in raw and "cas" not in raw:
         raise UsageError(f"{where} has `{CREATE}`, but no `cas` request", f"add a `cas` request, or remove `{CREATE}`")
@@ -181,8 +183,8 @@ def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
     """Check that a follower's refusal is not taken for a missing key, which would look like a stale read."""
     if isinstance(read, dict):
         listed = read.get("no"), read.get("not_leader", defaults.not_leader)
-        missing, refusals = (each if isinstance(each, list) else [each] for each in listed)
-        if both := [each for each in missing if each is not None and each in refusals]:
+        missing, refusals = (responses if isinstance(responses, list) else [responses] for responses in listed)
+        if both := [response for response in missing if response is not None and response in refusals]:
             what = f"{where} read lists {shown(both[0])} under `no`, but that response means `not_leader`"
             raise UsageError(what, "list under `no` only the response for a missing key")
 
@@ -194,8 +196,10 @@ def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:
             return [f"leadership.{LEASE}"]
         case "cas", {"read": {"version": _}}:
             return [OLD_VERSION]
-        case "acknowledge", {"dequeue": dequeue}:
-            return ["value", *["receipt"] * (isinstance(dequeue, dict) and "receipt" in dequeue)]
+        case "acknowledge", {"dequeue": {"receipt": _}}:
+            return ["value", "receipt"]
+        case "acknowledge", {"dequeue": _}:
+            return ["value"]
     return []
 
 
@@ -203,8 +207,8 @@ def _of_session(name: str, raw: Mapping[str, Any]) -> list[str]:
     return [SESSION] if SESSION in raw and name not in (SESSION, "leader", "submit", "status") else []
 
 
-def _further_places(method: Method, given: _OperationTable, known: Collection[str], where: str) -> dict[str, Place]:
-    places = {}
+def _extra_paths(method: Method, given: _OperationTable, known: Collection[str], where: str) -> dict[str, ResponsePath]:
+    paths = {}
     for owner, keys in FURTHER.items():
         for key in (key for key in keys if getattr(given, key) is not None):
             if owner != method.name:
@@ -212,27 +216,29 @@ def _further_places(method: Method, given: _OperationTable, known: Collection[st
                     f"{where} has the key `{key}`, which is allowed only in a `{owner}` request", f"remove `{key}`"
                 )
             if isinstance(text := getattr(given, key), str):
-                places[key] = Place(text, known, f"{where} {key}", is_stored=key in ("observed", "message"))
-    if ("offset" in places) != ("message" in places):
+                paths[key] = ResponsePath(text, known, f"{where} {key}", is_stored=key in ("observed", "message"))
+    if ("offset" in paths) != ("message" in paths):
         raise UsageError(
             f"{where} has only one of the keys `offset` and `message`, but needs both",
             'write offset = "/offset", message = "/value"',
         )
-    return places
+    return paths
 
 
-def _fields(method: Method, places: dict[str, str], known: Collection[str], where: str) -> dict[str, Place]:
+def _fields(method: Method, paths: dict[str, str], known: Collection[str], where: str) -> dict[str, ResponsePath]:
     assert method.struct is not None
     fields = [field for field in msgspec.structs.fields(method.struct) if field.name not in GIVEN.get(method.name, ())]
-    names = [field.name for field in fields] + [LEASE] * (method.name == "campaign")
+    names = [field.name for field in fields]
+    if method.name == "campaign":
+        names.append(LEASE)
     required = [field.name for field in fields if field.required and method.struct is not Grant]
     required = [name for name in required if name != DEFAULTED.get(method.name)]
-    require_keys(places, names, required, f"{where} result")
-    return {name: Place(text, known, f"{where} result") for name, text in places.items()}
+    require_keys(paths, names, required, f"{where} result")
+    return {name: ResponsePath(text, known, f"{where} result") for name, text in paths.items()}
 
 
 def _placeholders(method: Method) -> list[str]:
-    """Return the names that the channel makes of the arguments of a method."""
+    """Return the placeholders that a method's arguments provide."""
     names = list(method.arguments)
     for name, kind in method.arguments.items():
         names += [f"{name}.{field}" for field in kind.__struct_fields__] if is_struct(kind) else []
@@ -240,4 +246,6 @@ def _placeholders(method: Method) -> list[str]:
         names += ["task.timeout_ms", "task.rank", "task.attempts_max"]
     if method.facet == "tasks" or method.name == "renew":
         names.append("ttl_s")
-    return names + ["ttl_ms"] * ("ttl_s" in names)
+    if "ttl_s" in names:
+        names.append("ttl_ms")
+    return names

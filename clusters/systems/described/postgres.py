@@ -1,4 +1,4 @@
-"""What `system = "postgres"` stands for in the table of a service: the PostgreSQL that is installed on this host."""
+"""The built-in service `system = "postgres"`, which runs the PostgreSQL that is installed on this host."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _SETTINGS: Final = {
 
 
 def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
-    """Return the table with the commands of PostgreSQL. Its `options` are settings of the server.
+    """Expand the table into PostgreSQL's init and start commands. Its `options` become server settings.
 
     Raises:
         UsageError: PostgreSQL is not installed.
@@ -46,7 +46,7 @@ def spelled_out(given: ServiceTable, where: str) -> ServiceTable:
 
 @answered_by_caller
 def programs() -> Path | None:
-    """Return the folder of PostgreSQL's programs: that on the PATH, or else the newest of the distribution's."""
+    """Return PostgreSQL's bin folder: the one on the PATH, or else the newest installed version."""
     if found := shutil.which("initdb"):
         return Path(found).resolve().parent
     folders = [path.parent for pattern in _OFF_THE_PATH for path in Path("/").glob(pattern)]

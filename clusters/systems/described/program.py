@@ -36,8 +36,7 @@ class Command(NamedTuple):
     """How to start a client program for one node.
 
     Attributes:
-        argv: its command line.
-        env: its variables, besides those of the harness.
+        env: additional environment variables.
         folder: its working directory.
         source: the file and the key that describe it, for messages.
     """
@@ -150,18 +149,18 @@ class _Process(LineProgram):
 
 
 class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
-    """Programs that have not connected yet when their client gave up, by their request `open`.
+    """A pool of client programs that were still connecting when their caller gave up, keyed by the `open` request.
 
     The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work, and
     the clients of a dead node would start processes all the time.
     """
 
     def leave(self, request: bytes, process: _Process) -> None:
-        """Keep a program for OPEN_S."""
+        """Add a program to the pool, and kill it unless it is taken within OPEN_S."""
         self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.kill)))
 
     def take(self, request: bytes) -> _Process | None:
-        """Return a program that has got this request, if there is one."""
+        """Remove and return a live program that was sent this `open` request, if there is one."""
         waiting = self.get(request, [])
         while waiting:
             process, expiry = waiting.pop(0)
@@ -175,9 +174,7 @@ class ProgramChannel:
     """One process of a client program, as one client of one node; see Channel.
 
     Args:
-        command: starts the program.
-        facet: the name of the facet.
-        node: what the request `open` tells about the node and the cluster.
+        node: the arguments of the `open` request.
         starting: shared by all clients of the system.
     """
 
@@ -214,7 +211,7 @@ class ProgramChannel:
                 self._starting.leave(request, process)
 
     async def close(self) -> None:
-        """Kill the program. It must not say goodbye: that could release a lock behind the history's back."""
+        """Kill the program. A graceful shutdown could release a lock without the history recording it."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()
@@ -259,10 +256,10 @@ def request_line(facet: str, method: str, arguments: Mapping[str, Any]) -> bytes
 
 
 def answer_in(line: bytes) -> Answer:
-    """Return the answer in a line.
+    """Parse one line of a program's output.
 
     Raises:
-        ValueError: there is none. The text says what the program did: "printed …".
+        ValueError: the line is not a valid answer. The message begins with "printed".
     """
     try:
         return _decode(line)

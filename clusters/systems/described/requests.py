@@ -1,4 +1,4 @@
-"""One described HTTP request: what is sent, what each answer means, and where its result stands."""
+"""Described HTTP requests: building them, classifying their responses, and extracting values."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ HEADER: Final = "header:"
 LINE: Final = re.compile(
     r"([A-Z]+) +(?::(\d{1,5}))?(/\S*|\{(?:grant\.|claim\.|leadership\.|lease|session|receipt)\w*\}\S*)"
 )
-"""A path may begin with a link that the server has returned."""
+"""Matches a request line such as "GET :7000/keys". The path may begin with a URL that the server returned."""
 _ORIGIN: Final = re.compile(r"^(?:(?:https?:)?//[^/?]*)?/?")
 _ANSWER: Final = re.compile(r"([1-5]\d\d)(?: (.+))?", re.DOTALL)
 _HEADER_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
 _escaped: Final = partial(quote, safe="")
 
 Answers = int | str | list[int | str] | None
-"""Statuses, each perhaps with a text that the body must have: 404, "200 false"."""
+"""Response patterns: a status code, optionally with a substring of the body, such as 404 or "200 false"."""
 
 
 class HttpDefaults(msgspec.Struct, kw_only=True):
@@ -63,12 +63,10 @@ class _Rule(NamedTuple):
 
 
 class Request:
-    """A request whose description is checked.
+    """A validated HTTP request template.
 
     Args:
-        table: its own keys.
-        defaults: those of [client].
-        known: the placeholders that it may have.
+        known: the allowed placeholders.
         where: the file and the key, for messages.
 
     Raises:
@@ -91,7 +89,9 @@ class Request:
             raise UsageError(f"{where} has more than one of the keys `json`, `form` and `body`", "keep one of them")
         self._headers = _headers(table, defaults, where)
         self._rules = _rules(table, defaults, where)
-        self._redirect = Place(table.redirect or defaults.redirect or f"{HEADER}Location", known, f"{where} redirect")
+        self._redirect = ResponsePath(
+            table.redirect or defaults.redirect or f"{HEADER}Location", known, f"{where} redirect"
+        )
         texts = [self._path, table.json, table.form, table.body, list(self._headers.values())]
         templates.check(texts, known, where)
         self.placeholders = templates.names_in(texts)
@@ -116,12 +116,12 @@ class Request:
         return "info", reply
 
     def leader(self, reply: Reply, values: Values) -> str | None:
-        """Return the leader that a refusal names, if it names one."""
+        """Return the leader that a `not_leader` response redirects to, if any."""
         named = self._redirect.read(reply, values, may_lack=True)
         return named if isinstance(named, str) else None
 
     def _filled_path(self, values: Values) -> str:
-        """Return the path. A link is escaped already, and loses its host: a client talks to only one node."""
+        """Fill in the request path. A URL from the server loses its host, because a client talks to one node."""
         if self._path.startswith("/"):
             return fill(self._path, values, _escaped)
         link, brace, rest = self._path.partition("}")
@@ -136,31 +136,31 @@ class Request:
         return fill(table.body or "", values).encode()
 
 
-class Place:
-    """Where something stands in a reply: a JSON Pointer such as "/kvs/0/value", "" for the body, or "header:NAME".
+class ResponsePath:
+    """The location of a value in a response: a JSON Pointer, "header:NAME", or "" for the whole body.
 
     Args:
-        text: the place, perhaps with an encoding such as ":base64" at its end.
-        known: the placeholders that it may have.
+        text: the path, optionally followed by an encoding such as ":base64".
+        known: the allowed placeholders.
         where: the file and the key, for messages.
-        is_stored: whether a stored value stands there. If that comes as a text, the text is JSON.
+        is_stored: the value is one that a client wrote, so it is decoded as JSON if it arrives as text.
 
     Raises:
-        UsageError: the text is not a place.
+        UsageError: the path is not valid.
     """
 
     def __init__(self, text: str, known: Collection[str], where: str, *, is_stored: bool = False) -> None:
         self._where, self._is_stored = where, is_stored
-        place, colon, encoding = text.rpartition(":")
-        self._place, self._encoding = (place, encoding) if colon and encoding in ENCODINGS else (text, "")
-        if self._place and not self._place.startswith(("/", HEADER)):
-            hint = f'write a JSON Pointer such as "/{self._place.replace(".", "/")}", or "{HEADER}NAME"'
+        path, colon, encoding = text.rpartition(":")
+        self._path, self._encoding = (path, encoding) if colon and encoding in ENCODINGS else (text, "")
+        if self._path and not self._path.startswith(("/", HEADER)):
+            hint = f'write a JSON Pointer such as "/{self._path.replace(".", "/")}", or "{HEADER}NAME"'
             raise UsageError(f"{where}: {text!r} is not a valid location in a response", hint)
-        templates.check(self._place, known, where)
-        self._steps = [step.replace("~1", "/").replace("~0", "~") for step in self._place.split("/")[1:]]
+        templates.check(self._path, known, where)
+        self._steps = [step.replace("~1", "/").replace("~0", "~") for step in self._path.split("/")[1:]]
 
     def read(self, reply: Reply, values: Values, *, may_lack: bool = False) -> Any:
-        """Return what stands here in a reply; msgspec.UNSET if nothing does, and it `may_lack`.
+        """Extract the value from a response. With `may_lack`, return msgspec.UNSET if it is missing.
 
         Raises:
             Indefinite: the reply seems to be cut off, or does not fit the description.
@@ -172,20 +172,20 @@ class Place:
                 return msgspec.UNSET
             if reply.may_be_cut and not _is_json(reply.body):
                 raise Indefinite(f"no complete reply: {told(reply)}") from None
-            what = f"{self._where}: cannot read {self._place or 'the body'} from the response {told(reply)}"
+            what = f"{self._where}: cannot read {self._path or 'the body'} from the response {told(reply)}"
             raise unreadable(what) from None
 
     def read_item(self, item: Any, values: Values) -> Any:
-        """Return what stands here in one item of a list. It raises what `read` does."""
+        """Extract the value from one item of a list. It raises the same errors as `read`."""
         try:
             return self._decoded(self._walk(item, values))
         except (LookupError, TypeError, ValueError, RecursionError):
-            raise unreadable(f"{self._where}: cannot read {self._place} from the list item {shown(item)}") from None
+            raise unreadable(f"{self._where}: cannot read {self._path} from the list item {shown(item)}") from None
 
     def _find(self, reply: Reply, values: Values) -> Any:
-        if self._place.startswith(HEADER):
-            return reply.headers[self._place.removeprefix(HEADER).strip().lower()]
-        if not self._place:
+        if self._path.startswith(HEADER):
+            return reply.headers[self._path.removeprefix(HEADER).strip().lower()]
+        if not self._path:
             if reply.may_be_cut and not reply.body:
                 raise ValueError("the body is empty, but the response may have been truncated")
             is_text = self._is_stored or self._encoding or not _is_json(reply.body)
@@ -200,7 +200,8 @@ class Place:
         return found
 
     def _decoded(self, found: Any) -> Any:
-        if found is None or not (self._encoding or not self._place.startswith("/")):
+        is_plain_json = self._path.startswith("/") and not self._encoding
+        if found is None or is_plain_json:
             return found
         if self._encoding == "base64":
             found = base64.b64decode(found, validate=True).decode()
@@ -209,8 +210,11 @@ class Place:
         return msgspec.json.decode(found or "null") if self._is_stored else found
 
 
+Place = ResponsePath  # the released name
+
+
 def told(reply: Reply) -> str:
-    """Return a reply in one short line."""
+    """Format a response's status and body as one short line."""
     return f"{reply.status} {shown(reply.body)}".strip()
 
 
@@ -232,7 +236,7 @@ def _headers(table: RequestTable, defaults: HttpDefaults, where: str) -> Mapping
 
 
 def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rule]:
-    """Return the rules in the order in which they are tried: those with a text first, then the request's own first."""
+    """Return the response rules by priority: body matches first, and a request's own rules before defaults."""
     own, shared = _listed(table, where), _listed(defaults, where)
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]
@@ -243,8 +247,9 @@ def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rul
 def _listed(table: HttpDefaults, where: str) -> list[_Rule]:
     rules: dict[tuple[int, bytes], str] = {}
     for outcome in OUTCOMES:
-        given = getattr(table, outcome, None)
-        for answer in [] if given is None else given if isinstance(given, list) else [given]:
+        if (given := getattr(table, outcome, None)) is None:
+            continue
+        for answer in given if isinstance(given, list) else [given]:
             if not (found := _ANSWER.fullmatch(str(answer))):
                 hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
                 raise UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", hint)

@@ -19,11 +19,11 @@ from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.templates import Values
 
 JOINS: Final = "is joining"
-"""Among the values of a node: whether it has left the cluster, and has joined it again."""
+"""A key in a node's placeholder values, set if the node is rejoining after its removal."""
 
 
 class Launch(NamedTuple):
-    """How one server starts; see Node.start.
+    """The command, environment and root file system of one server process; see Node.start.
 
     Attributes:
         restarts: whether the server expects to be started again if it ends while the cluster forms.
@@ -36,7 +36,7 @@ class Launch(NamedTuple):
 
 
 class Servers(Protocol):
-    """Where the servers come from. Making such an object brings their files to this host, and may raise UsageError.
+    """A source of servers: a program, an image or a compose file. Creating one fetches its files.
 
     Attributes:
         paths: what every node must be able to read.
@@ -47,11 +47,11 @@ class Servers(Protocol):
     builds: dict[str, str]
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return how the server of the node with these values starts. `nodes` includes the services."""
+        """Return the Launch of the node with these placeholder values. `nodes` includes the services."""
 
 
 def commands_of(description: Description) -> dict[str, list[str]]:
-    """Return the words of the keys `start`, `first` and `join`, after checking all keys that say how a server starts.
+    """Validate the launch settings in [server], and return `start`, `first` and `join` as argument lists.
 
     Raises:
         UsageError: the description is wrong.
@@ -81,18 +81,17 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     commands = {}
     for key in ("start", "first", "join"):
         if (command := getattr(server, key)) is not None:
-            place = description.where("server", key)
-            commands[key] = words = templates.words_of(command, place)
-            templates.check_words(words, description.placeholders, place)
-            templates.check(words[0], ("version", *description.options), f"{place}: the program")
+            key_where = description.where("server", key)
+            commands[key] = words = templates.words_of(command, key_where)
+            templates.check_words(words, description.placeholders, key_where)
+            templates.check(words[0], ("version", *description.options), f"{key_where}: the program")
     return commands
 
 
 class ProgramServers:
-    """Servers that are a program of this host. Files that the command names are shown to the nodes.
+    """Servers that run a program from this host. Files that its command names are made visible to the nodes.
 
     Args:
-        description: of the system.
         chosen: the version and the options of the run.
         is_installed: the program may need the other files of its installation, as a database does.
     """
@@ -104,7 +103,7 @@ class ProgramServers:
         self._replaced: dict[str, Sequence[str]] = {}
         self.paths: list[Path] = []
         self.builds: dict[str, str] = {}
-        for name in (templates.fill(each, chosen) for each in description.server.files):
+        for name in (templates.fill(file, chosen) for file in description.server.files):
             if not (path := description.folder / name).exists():
                 where = description.where("server", "files")
                 raise UsageError(f"{where}: {name} does not exist", f"paths are relative to {description.folder}")
@@ -115,18 +114,18 @@ class ProgramServers:
             self._install(templates.fill(program, chosen), description.where("server", key))
             for word in arguments:
                 if templates.names_in(word) <= chosen.keys():
-                    self._show(templates.fill(word, chosen))
+                    self._expose_argument(templates.fill(word, chosen))
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """See Servers."""
+        """Return a node's Launch, with paths rewritten to those that the node can see."""
         words = _words(self._commands, values)
-        argv = [each for word in words for each in self._replaced.get(word, (word,))]
+        argv = [argument for word in words for argument in self._replaced.get(word, (word,))]
         return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:
-        """Copy a program with its libraries. One among `files` stays in its place: it may need the files around it."""
+        """Copy a program and its libraries, unless it is under `files`, where it may need its neighbours."""
         path = require_program(program, self._description.folder, where)
-        if self._keep_in_environment(program, path.parent.resolve() / path.name):
+        if self._expose_environment(program, path.parent.resolve() / path.name):
             self.builds["binary"] = sha256(path)
             return
         if "/" not in program:  # the nodes look for it on their own PATH
@@ -142,8 +141,8 @@ class ProgramServers:
         self._replaced[program] = installed.command
         self.paths += installed.paths
 
-    def _keep_in_environment(self, program: str, path: Path) -> bool:
-        """Show the nodes the environment that a program belongs to. Return whether it has one."""
+    def _expose_environment(self, program: str, path: Path) -> bool:
+        """Expose a program's virtualenv or installation to the nodes. Return False if it has neither."""
         if re.fullmatch(r"python[\d.]*", program):  # it means the node's own Python, whatever is activated here
             return False
         if found := virtual_environment_of(path):
@@ -158,13 +157,17 @@ class ProgramServers:
         self._replaced[program] = (str(path),)
         return True
 
-    def _show(self, word: str) -> None:
-        """Make a relative path absolute, as in server.js or --config=./conf. A server works in its node's folder."""
+    def _expose_argument(self, word: str) -> None:
+        """If an argument names a local file, as --config=./conf does, expose the file and make its path absolute."""
         found = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
         if found is None or len(word) > 255:
             return
         path = self._description.folder / found[2]
-        if path.exists() if found[2].startswith(("./", "../")) else re.search("[./]", found[2]) and path.is_file():
+        if found[2].startswith(("./", "../")):
+            is_local = path.exists()
+        else:
+            is_local = ("." in found[2] or "/" in found[2]) and path.is_file()
+        if is_local:
             self._replaced.setdefault(word, (f"{found[1]}{path.resolve()}",))
             self.paths.append(path.resolve())
 
@@ -187,7 +190,7 @@ class ImageServers:
             )
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """See Servers. A command that begins with a flag is for the image's own program."""
+        """Return a node's Launch. A command that begins with a flag is appended to the image's entrypoint."""
         image, argv = self._image, _words(self._commands, values)
         if not argv:
             argv = [*image.entrypoint, *image.command]
@@ -206,6 +209,11 @@ def _runs_script(argv: Sequence[str]) -> bool:
 
 
 def _words(commands: Mapping[str, Sequence[str]], values: Values) -> list[str]:
-    """Return the command of a node. One that joins again must not found a second cluster, even if it is the first."""
-    key = "join" if values.get(JOINS) else "first" if values["index"] == 1 else "start"
+    """Return a node's command. A rejoining node never uses `first`, which would bootstrap a second cluster."""
+    if values.get(JOINS):
+        key = "join"
+    elif values["index"] == 1:
+        key = "first"
+    else:
+        key = "start"
     return templates.fill_words(commands.get(key) or commands.get("start", ()), values)

@@ -34,7 +34,7 @@ READY_S: Final = 5.0
 
 
 class Service(ABC):
-    """One service. Its methods take its machine, the values of its placeholders, and all machines of the cluster.
+    """A server that the nodes share, such as a database. It runs on its own machine.
 
     Attributes:
         survives: the faults after which it still has its data.
@@ -59,10 +59,10 @@ class Service(ABC):
 
     @abstractmethod
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        """Start it with the data that it has."""
+        """Start the service on its existing data."""
 
     async def boot(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        """Start it on an empty machine, wait until it is ready, and migrate it.
+        """Start the service on an empty machine, wait until it is ready, and run its migration.
 
         Raises:
             ClusterError: one of these fails.
@@ -86,7 +86,7 @@ class Service(ABC):
                 raise ClusterError(what, "correct the step; it runs once, as soon as `ready` succeeds") from None
 
     async def why_not_ready(self, node: Node, values: Values) -> str:
-        """Look once whether it serves. Return why it does not; empty if it does."""
+        """Check readiness once. Return the reason for a failure, or "" if the service is ready."""
         try:
             async with asyncio.timeout(READY_S):
                 await (self._ready(values) if self._ready else self._require_health(node))
@@ -98,7 +98,7 @@ class Service(ABC):
         await self.start(node, values, machines)
 
     async def _require_health(self, node: Node) -> None:
-        """Raise OSError unless it serves. This stands in for a missing key `ready`."""
+        """Raise OSError if the service is unhealthy. This is the default when `ready` is not set."""
         if await node.state() != "running":
             raise OSError("it does not run")
 
@@ -108,7 +108,7 @@ class Service(ABC):
 
 
 class CommandService(Service):
-    """A program of this host, or one in an image."""
+    """A service that runs a program from this host or from an image."""
 
     def __init__(self, description: Description, name: str, table: ServiceTable, chosen: Values) -> None:
         super().__init__(description, name, table)
@@ -125,10 +125,10 @@ class CommandService(Service):
     @cached_property
     def _servers(self) -> Mapping[str, Servers]:
         return {
-            key: ImageServers(each, self._chosen)
+            key: ImageServers(description, self._chosen)
             if self._table.image
-            else ProgramServers(each, self._chosen, is_installed=True)
-            for key, each in self._descriptions.items()
+            else ProgramServers(description, self._chosen, is_installed=True)
+            for key, description in self._descriptions.items()
         }
 
     def install(self) -> Sequence[Path]:
@@ -147,7 +147,7 @@ class CommandService(Service):
 
 
 class BuiltInService(Service):
-    """One node of a system that comes with kingslayer."""
+    """A service that is a single node of a built-in system, such as etcd."""
 
     def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
         super().__init__(description, name, table)
@@ -205,7 +205,7 @@ class ComposeService(Service):
 
 
 def services_in(description: Description, chosen: Values) -> dict[str, Service]:
-    """Return the services that the description starts itself. It checks the tables of the compose file's, too.
+    """Validate all [services.NAME] tables, and return the services that do not come from the compose file.
 
     Raises:
         UsageError: a table is wrong.
@@ -239,12 +239,13 @@ def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
         kind, idle = "a service of the compose file", ["init", "files", "config", "options"]
     else:
         raise UsageError(f"{where} needs one of the keys `system`, `start` or `image`", 'add system = "postgres"')
-    for key in (each for each in idle if getattr(table, each)):
-        raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
+    for key in idle:
+        if getattr(table, key):
+            raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
 
 
 async def run_to_end(node: Node, launch: Launch, where: str, limit_s: float) -> None:
-    """Run a program in the place of a node's server until it succeeds: once, unless it `restarts`.
+    """Run a one-shot program on a node until it exits. Retry failures only if `launch.restarts` is set.
 
     Raises:
         ClusterError: it fails, or takes too long.

@@ -18,7 +18,7 @@ from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, PAUSE_S
 from kingslayer.clusters.systems.described.program import ProgramChannel
-from kingslayer.clusters.systems.described.requests import Place, Request, RequestTable
+from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath
 from kingslayer.clusters.systems.described.steps import succeed
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
@@ -44,10 +44,9 @@ class _StatusTable(RequestTable, kw_only=True):
 
 
 class Status:
-    """Asks with an HTTP request, or else through the client program.
+    """Fetches a node's status with an HTTP request, or else through the client program.
 
     Args:
-        description: of a system with the table [status].
         values: returns the values of the placeholders for a node.
         program: returns a channel to a new process of the client program.
 
@@ -63,7 +62,8 @@ class Status:
         self._values, self._program = values, program
         known = description.placeholders
         self._request = Request(given, description.client, known, where) if given.request else None
-        if given.role is None if given.request else description.client.program is None:
+        role_source = given.role if given.request else description.client.program
+        if role_source is None:
             raise UsageError(
                 f"{where} needs the keys `request` and `role`", 'add request = "GET :7000/status" and role = "/role"'
             )
@@ -76,31 +76,33 @@ class Status:
         templates.check(given.id, known, f"{where} id")
         if given.id is not None and given.id.startswith("/"):
             texts["id"] = given.id
-        self._places = {name: Place(text, known, f"{where} {name}") for name, text in texts.items() if text is not None}
+        self._paths = {
+            name: ResponsePath(text, known, f"{where} {name}") for name, text in texts.items() if text is not None
+        }
         self._has_warned = False
         self._nodes: Sequence[Node] = ()
         self._names: dict[str, str] = {}
         self._idle: dict[str, ProgramChannel] = {}
 
     async def reset(self, nodes: Sequence[Node]) -> None:
-        """Forget the last cluster, and look whether the statuses of the new one make sense.
+        """Switch to a newly booted cluster. With `atomic`, wait until its statuses are plausible.
 
         Raises:
-            ContractError: they do not, and `atomic` would turn them into an anomaly.
+            ContractError: they stay implausible, so a run would report a false anomaly.
         """
         idle, self._idle, self._nodes = self._idle, {}, nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names = {}
-        if self._table.id is not None and "id" not in self._places:
+        if self._table.id is not None and "id" not in self._paths:
             self._names = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
         loop = asyncio.get_running_loop()
         end_s = loop.time() + PATIENCE_S
-        while self._table.atomic and (error := await self._nonsense()):
+        while self._table.atomic and (error := await self._implausibility()):
             if loop.time() >= end_s:
                 raise error
             await asyncio.sleep(PAUSE_S)
 
-    async def _nonsense(self) -> ContractError | None:
+    async def _implausibility(self) -> ContractError | None:
         try:
             statuses = {node.name: await asyncio.wait_for(self.ask(node), PATIENCE_S) for node in self._nodes}
         except (OSError, OpError):
@@ -116,25 +118,30 @@ class Status:
         return None
 
     async def ask(self, node: Node) -> NodeStatus:
-        """See HasStatus."""
-        said = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
-        if "id" in said:
-            self._names[str(said["id"])] = node.name
-        term, applied = self._integer(said, "term", "term"), self._integer(said, "applied", "applied index")
-        leader = self.name_of(said.get("leader"))
-        role = self._role(said.get("role"))
-        if role == "leader" and leader is None and said.get("leader") not in (None, "", 0, -1) and not self._has_warned:
+        """Return a node's role, term, leader and applied index."""
+        fields = await (self._by_program(node) if self._request is None else self._by_http(self._request, node))
+        if "id" in fields:
+            self._names[str(fields["id"])] = node.name
+        term, applied = self._integer(fields, "term", "term"), self._integer(fields, "applied", "applied index")
+        leader = self.name_of(fields.get("leader"))
+        role = self._role(fields.get("role"))
+        if (
+            role == "leader"
+            and leader is None
+            and fields.get("leader") not in (None, "", 0, -1)
+            and not self._has_warned
+        ):
             self._has_warned = True
-            what = f"{self.where} id: {node.name} leads, and calls the leader {shown(said['leader'])}"
+            what = f"{self.where} id: {node.name} leads, and calls the leader {shown(fields['leader'])}"
             logging.getLogger(__name__).warning("warning: %s, which is not the id of any node", what)
         return NodeStatus(role, term, leader, applied, atomic=self._table.atomic)
 
-    def _integer(self, said: Mapping[str, Any], key: str, what: str) -> int | None:
+    def _integer(self, fields: Mapping[str, Any], key: str, what: str) -> int | None:
         try:
-            number: int | None = msgspec.convert(said.get(key), int | None, strict=False)
+            number: int | None = msgspec.convert(fields.get(key), int | None, strict=False)
         except msgspec.ValidationError:
             raise ContractError(
-                f"{self.where} {key}: the {what} {shown(said[key])} is not an integer",
+                f"{self.where} {key}: the {what} {shown(fields[key])} is not an integer",
                 f"check that `{key}` gives the location of the {what} in the response",
             ) from None
         return number
@@ -180,25 +187,25 @@ class Status:
     async def _by_http(self, request: Request, node: Node) -> Mapping[str, Any]:
         values = self._values(node)
         reply = await succeed(request, values)
-        said = {name: place.read(reply, values, may_lack=name == "leader") for name, place in self._places.items()}
-        return {name: value for name, value in said.items() if value is not msgspec.UNSET}
+        fields = {name: path.read(reply, values, may_lack=name == "leader") for name, path in self._paths.items()}
+        return {name: value for name, value in fields.items() if value is not msgspec.UNSET}
 
     async def _by_program(self, node: Node) -> Mapping[str, Any]:
-        """Keep one process for each node, and replace it after any error."""
+        """Ask the client program for a status. Each node's process is reused until it fails."""
         idle = self._idle.pop(node.name, None)
         channel = idle or self._program("status", node)
         try:
             if idle is None:
                 await channel.open()
-            said = await channel.call("status", {})
-            if not isinstance(said, dict):
+            fields = await channel.call("status", {})
+            if not isinstance(fields, dict):
                 raise ContractError(
-                    f"{channel.source} answered the request `status` with {shown(said or None)}, "
+                    f"{channel.source} answered the request `status` with {shown(fields or None)}, "
                     "which is not a JSON object",
                     "make the program answer with an object that has the fields role, term and leader",
                 )
             self._idle.setdefault(node.name, channel)
-            return said
+            return fields
         finally:
             if self._idle.get(node.name) is not channel:
                 await channel.close()

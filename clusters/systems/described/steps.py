@@ -1,4 +1,4 @@
-"""Steps, such as `ready` and `setup`: a port, an HTTP request or a command, which succeeds or not."""
+"""Steps such as `ready` and `setup`. Each connects to a port, sends an HTTP request or runs a command."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import shown
-from kingslayer.clusters.systems.described.requests import Place, Request, RequestTable, told
+from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath, told
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 from kingslayer.text.quoting import command_line
 
 Step = Callable[[Values], Awaitable[Reply]]
-"""Does the step for the node with these values, and returns the answer. A command's output is the body of its answer.
+"""Runs a step with a node's placeholder values, and returns the response. For a command, the body is its stdout.
 
 It raises OSError, with the reason, if the step did not succeed.
 """
@@ -34,7 +34,6 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
 
     Args:
         raw: the value of the key.
-        description: that has the key.
         where: the file and the key, for messages.
         more: the placeholders that the step may have besides those of the description.
 
@@ -60,31 +59,26 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
 
 
 class Question:
-    """A step whose answer is read. Its table has `request` or `command`, and a key for each place in the answer.
+    """A step that returns data, with the paths that extract values from its response.
 
     Args:
-        raw: the table; or only the step, if no place is required.
-        description, where: as for `step_of`.
-        places: by key, the place that holds if the table has none. None means that the table must have it.
-
-    Attributes:
-        places: by key.
-        step: asks a node.
+        raw: the table, or just the step if all paths have defaults.
+        paths: the default for each path, by key. None makes the key required.
 
     Raises:
         UsageError: the description is wrong.
     """
 
-    def __init__(self, raw: Any, description: Description, where: str, places: Mapping[str, str | None]) -> None:
+    def __init__(self, raw: Any, description: Description, where: str, paths: Mapping[str, str | None]) -> None:
         given = dict(raw) if isinstance(raw, dict) else {}
-        required = [key for key, usual in places.items() if usual is None]
+        required = [key for key, usual in paths.items() if usual is None]
         if isinstance(raw, dict) or required:
-            require_keys(raw, [*places, "command", *RequestTable.__struct_fields__], required, where)
-        self.places: dict[str, Place] = {}
-        for key, usual in places.items():
+            require_keys(raw, [*paths, "command", *RequestTable.__struct_fields__], required, where)
+        self.paths: dict[str, ResponsePath] = {}
+        for key, usual in paths.items():
             if not isinstance(text := given.pop(key, usual), str):
                 raise UsageError(f"{where} {key}: expected a string", 'write a JSON Pointer such as "/value"')
-            self.places[key] = Place(text, description.placeholders, f"{where} {key}")
+            self.paths[key] = ResponsePath(text, description.placeholders, f"{where} {key}")
         self.step = step_of(given if isinstance(raw, dict) else raw, description, where)
 
 
@@ -100,7 +94,7 @@ async def succeed(request: Request, values: Values) -> Reply:
     """Send a request on a connection of its own, and return its reply.
 
     Raises:
-        OSError: the reply does not say that it happened.
+        OSError: the request failed, or the response is not `ok`.
     """
     connection = HttpConnection(f"{values['ip']}:{request.port}")
     try:
@@ -115,7 +109,7 @@ async def succeed(request: Request, values: Values) -> Reply:
 
 
 def require_program(word: str, folder: Path, where: str) -> Path:
-    """Return the program of this host that the first word of a command names.
+    """Resolve a command's first word to an executable on this host.
 
     Raises:
         UsageError: there is none.
@@ -143,7 +137,7 @@ def _answer(body: bytes) -> Reply:
 
 async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -> Reply:
     """Run a command on this host, where the user's tools are."""
-    argv = [each for word in words for each in templates.fill_word(word, values)]
+    argv = [argument for word in words for argument in templates.fill_word(word, values)]
     require_program(argv[0], folder, where)
     command, process = Supervised(argv), None
     try:

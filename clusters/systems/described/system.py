@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.05
 READY_S: Final = 3.0
-"""How long one look at `ready` may take."""
+"""The timeout of one `ready` check."""
 RESTARTS_MAX: Final = 2
-"""How often a new replica is started again: replicas that create their tables at once may fail each other."""
+"""The maximum number of restarts during a boot. Replicas may crash when they create their tables concurrently."""
 
 
 def system_class(file: str) -> type[DescribedSystem]:
@@ -120,7 +120,7 @@ class DescribedSystem:
 
     @property
     def nodes(self) -> Sequence[Node]:
-        """The nodes of the cluster. `boot` sets them, or the harness in a client process, with the services."""
+        """The cluster's nodes. The setter takes all machines, and filters out the services."""
         return self._nodes
 
     @nodes.setter
@@ -130,41 +130,39 @@ class DescribedSystem:
             self._clients.spoken.nodes = self._nodes
 
     def shared_services(self) -> Mapping[str, Sequence[str]]:
-        """See HasServices."""
+        """Return the faults that each shared service survives, by service name."""
         return {name: service.survives for name, service in self._services.items()}
 
     @property
     def node_count(self) -> int | None:
         """How many nodes the cluster must have; None if the user chooses."""
-        return (
-            None
-            if self.description.server.compose is None
-            else sum(map(self._compose.replicas, self._compose.services))
-        )
+        if self.description.server.compose is None:
+            return None
+        return sum(map(self._compose.replicas, self._compose.services))
 
     def missing_client(self) -> UsageError | None:
-        """See ServerSystem."""
+        """Return an error if the client library that `speaks` needs is not installed."""
         return self._clients.spoken.missing_client() if self._clients.spoken else None
 
     async def install(self) -> Sequence[Path]:
-        """See System."""
+        """Prepare the programs and images, and return the paths that the nodes need."""
         for warning in idle_keys(self.description):
             logging.getLogger(__name__).warning("warning: %s", warning)
         self._clients.require_program(self._chosen)
-        return [*self._servers.paths, *(path for each in self._services.values() for path in each.install())]
+        return [*self._servers.paths, *(path for service in self._services.values() for path in service.install())]
 
     async def install_next(self) -> Sequence[Path]:
-        """See HasUpgrades."""
+        """Prepare the next version, and return the paths that the nodes need for it."""
         return self._next_servers.paths
 
     async def running_version(self, node: Node) -> str:
-        """See HasUpgrades."""
+        """Ask a node which version it runs."""
         assert self._upgrades is not None
         async with asyncio.timeout(READY_S):
             return await self._upgrades.running_version(self.values(node))
 
     async def boot(self, nodes: Sequence[Node]) -> None:
-        """See System. A failure shows how a server was started, because a wrong command is its most usual cause."""
+        """Start the services and servers, and make the first calls. Errors quote the server's command line."""
         self.nodes = nodes
         nodes = self._nodes
         if self.node_count not in (None, len(nodes)) and not self._compose.scales:
@@ -207,10 +205,12 @@ class DescribedSystem:
             await _all(self._wait(node, self._ready, "ready", READY_S) for node in group)
 
     async def _ask_all(self, nodes: Sequence[Node]) -> None:
-        """Ask the new cluster all that the description can ask. Later, no answer only means that a fault is at work."""
+        """Test the described requests on the healthy cluster, where a failure cannot be blamed on a fault."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
-        kinds = [name for name in self.facets if "=" not in name][: 1 if self._clients.spoken else None]
+        kinds = [name for name in self.facets if "=" not in name]
+        if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
+            kinds = kinds[:1]
         kinds = [name for name in kinds if name in self.probed_facets] or kinds
         sources, has_cas = self._clients.sources, self.info.has_cas and self._uses_cas
         await _all(require_answers(name, self.facets[name], nodes, sources[name], has_cas=has_cas) for name in kinds)
@@ -225,11 +225,11 @@ class DescribedSystem:
             await _all(_require(f"{self._upgrades.where} version", self.running_version, node) for node in nodes)
 
     async def _require_all_listed(self, node: Node) -> None:
-        if missing := {each.name for each in self._nodes} - await self.members(node):
+        if missing := {member.name for member in self._nodes} - await self.members(node):
             raise OSError(f"the member list does not contain {', '.join(missing)}")
 
     def _how_started(self, node: Node) -> str:
-        """Return further lines for a hint: the command of a node, and advice if all peers are in one word."""
+        """Return extra hint lines: the node's command, and a warning if {peers} became a single argument."""
         argv = self._launch(node).argv
         values, lines = self.values(node), ["", f"{node.name} was started as: {command_line(argv)}"]
         for name in ("peers", "others"):
@@ -241,7 +241,7 @@ class DescribedSystem:
         return "\n".join(lines)
 
     async def start(self, node: Node) -> None:
-        """See System."""
+        """Start a node's server or service on its existing data."""
         values = self.values(node)
         if service := self._services.get(node.name):
             await service.start(node, values, self._machines)
@@ -255,12 +255,12 @@ class DescribedSystem:
             raise ClusterError(f"{self.description.file}: the server cannot start: {error.message}", hint) from None
 
     async def start_anew(self, node: Node, contact: Node) -> None:
-        """Start a node that has left the cluster, with an empty folder. From now on its {first} is the contact."""
+        """Start a removed node with an empty folder. Its {first} placeholder now refers to `contact`."""
         self._contacts[node.name] = contact
         await self._configure_and_start(node)
 
     async def ready(self, node: Node) -> bool:
-        """See System."""
+        """Return whether a node passes its `ready` check."""
         if service := self._services.get(node.name):
             return not await service.why_not_ready(node, self.values(node))
         try:
@@ -311,7 +311,7 @@ class DescribedSystem:
         """Return the values of the placeholders for a node."""
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen)
-        values |= {each.name: each.ip for each in self._machines if each.name in self.description.services}
+        values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
         contact = self._contacts.get(node.name)
         return values if contact is None else values | {"first": contact.ip, JOINS: True}
 
@@ -358,11 +358,12 @@ class DescribedSystem:
 
 
 async def _exit_code(node: Node) -> str:
-    return "".join(f" with exit code {end.code}" for end in (await node.ends())[-1:])
+    ends = await node.ends()
+    return f" with exit code {ends[-1].code}" if ends else ""
 
 
 async def _require(where: str, ask: Callable[[Node], Awaitable[object]], node: Node) -> None:
-    """Wait until a new node answers a question of the description."""
+    """Retry `ask` until it succeeds. Raise ContractError after PATIENCE_S."""
     why = "no answer"
     try:
         async with asyncio.timeout(PATIENCE_S):
@@ -378,7 +379,7 @@ async def _require(where: str, ask: Callable[[Node], Awaitable[object]], node: N
 
 
 async def _all(steps: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Do some steps at once. The first error ends the others, and is raised."""
+    """Run steps concurrently. The first error cancels the others, and is raised."""
     try:
         async with asyncio.TaskGroup() as group:
             for step in steps:

@@ -24,7 +24,7 @@ def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
         raw: as tomllib read it.
         kind: the struct. Its fields are the keys that the table may have.
         where: the file and the table, for messages.
-        page: of the manual that explains the table.
+        page: the manual page that error hints refer to.
 
     Raises:
         UsageError: a key is unknown or missing, or a value has a wrong type.
@@ -41,7 +41,7 @@ def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:
 
 
 def require_keys(raw: Any, known: Collection[str], required: Collection[str], where: str, page: str = PAGE) -> None:
-    """Check that something is a table, with only the known keys and all required ones.
+    """Check that `raw` is a table with all required keys and no unknown ones.
 
     Raises:
         UsageError: it is not.

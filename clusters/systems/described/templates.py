@@ -15,14 +15,14 @@ from kingslayer.clusters.systems.described.tables import require_known
 
 ENCODINGS: Final = ("text", "base64", "hex")
 STORED: Final = frozenset({"value", "old", "new", "result"})
-"""The arguments that a server stores. In a text they are always JSON, so that "1" comes back as "1" and not as 1."""
+"""The arguments that a server stores. They are JSON-encoded inside strings, to keep "1" distinct from 1."""
 
 LISTS: Final = ("{peers:words}", "{others:words}")
-"""In a command, each of these stands for any number of words."""
+"""The placeholders that expand to several command-line arguments."""
 
 _NAME: Final = r"[A-Za-z_][\w.-]*"
 _PLACEHOLDER: Final = re.compile(rf"\{{(\{{{_NAME}(?::\w+)?\}})\}}|\{{({_NAME})(?::(\w+))?\}}")
-"""{{name}} stands for the text {name}. Other braces, as in JSON, stay as they are."""
+"""Matches a placeholder, or the escape {{name}} for a literal {name}. Other braces, as in JSON, are ignored."""
 
 _SHELL: Final = re.compile(r"&&|\|\|?|;|&|<|\d?>>?(&\d)?")
 
@@ -30,12 +30,12 @@ Values = Mapping[str, Any]
 
 
 def names_in(template: Any) -> set[str]:
-    """Return the names of the placeholders in a text, or in all texts of a list or a table."""
+    """Return the placeholder names in a string, or in all strings of a list or table."""
     return {found[2] for text in _texts(template) for found in _PLACEHOLDER.finditer(text) if found[2]}
 
 
 def check(template: Any, known: Collection[str], where: str) -> None:
-    """Check the placeholders in a text, or in all texts of a list or a table.
+    """Validate the placeholders in a string, or in all strings of a list or table.
 
     Raises:
         UsageError: a name or an encoding is unknown.
@@ -60,7 +60,7 @@ def check_words(words: Sequence[str], known: Collection[str], where: str) -> Non
 
 
 def fill(text: str, values: Values, escape: Callable[[str], str] = str) -> str:
-    """Return a text with its placeholders replaced. `escape` is applied to each value."""
+    """Return a string with its placeholders replaced. `escape` is applied to each value."""
     return _PLACEHOLDER.sub(lambda found: found[1] or escape(_as_text(found[2], found[3], values)), text)
 
 
@@ -79,11 +79,11 @@ def fill_json(template: Any, values: Values) -> Any:
 def fill_words(words: Sequence[str], values: Values) -> list[str]:
     """Return a command line. A word such as --bug={bug} is left out if all of its placeholders are empty."""
     kept = [word for word in words if not (names := names_in(word)) or any(values[name] != "" for name in names)]
-    return [each for word in kept for each in fill_word(word, values)]
+    return [argument for word in kept for argument in fill_word(word, values)]
 
 
 def fill_word(word: str, values: Values) -> Sequence[str]:
-    """Return what one word of a command becomes: one word, unless it is one of LISTS."""
+    """Expand one argument of a command. Only the placeholders in LISTS expand to several arguments."""
     return values[word[1:-1]] if word in LISTS else [fill(word, values)]
 
 

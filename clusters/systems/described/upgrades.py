@@ -1,4 +1,4 @@
-"""The table [upgrade]: the version that follows, and how a server tells which one it runs; see HasUpgrades."""
+"""The table [upgrade]: the target version, and how to query a server's version; see HasUpgrades."""
 
 from __future__ import annotations
 
@@ -22,18 +22,17 @@ class _UpgradeTable(msgspec.Struct, kw_only=True):
 
 
 class Upgrades:
-    """An upgraded node starts with the next version in place of {version}.
+    """The upgrade settings of a run. An upgraded node restarts with the next version as {version}.
 
     Args:
-        description: of a system with the table [upgrade].
-        version: with which the run begins.
+        version: the version that the run starts with.
         wanted: what `--upgrade-to` names; empty if nothing.
 
     Attributes:
         next_version, may_go_back: see HasUpgrades.
 
     Raises:
-        UsageError: the description is wrong, or the next version is.
+        UsageError: the table or the target version is not valid.
     """
 
     def __init__(self, description: Description, version: str, wanted: str) -> None:
@@ -56,14 +55,14 @@ class Upgrades:
         self._versions = sorted(filter(None, (version, self.next_version)), key=len, reverse=True)
 
     async def running_version(self, values: Values) -> str:
-        """Return the one of the two versions that a server names, as in "mydb v2.0 (linux)"; or else its whole answer.
+        """Return the known version that the server's response mentions, or else the whole response.
 
         Raises:
-            OSError: it does not tell.
+            OSError: the query failed.
         """
         try:
-            said = str(self._question.places["result"].read(await self._question.step(values), values))
+            said = str(self._question.paths["result"].read(await self._question.step(values), values))
         except OpError as error:
             raise OSError(error.error) from None
-        named = (each for each in self._versions if re.search(rf"(?<![\d.]){re.escape(each)}(?!\d)", said))
+        named = (version for version in self._versions if re.search(rf"(?<![\d.]){re.escape(version)}(?!\d)", said))
         return next(named, said)
