@@ -51,7 +51,7 @@ EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
 
 
 def interval_s(name: str) -> float:
-    """Return how long it takes on average from one fault to the next, unless the user says otherwise.
+    """Return a workload's default mean interval between faults.
 
     Where something expires, faults are short. Otherwise a server that forgets its locks when it restarts would come
     back after the locks have expired anyway, and nobody could notice.
@@ -88,7 +88,7 @@ def make(name: str, options: Mapping[str, Any], features: Features | None = None
 
 
 def fitting(facets: Collection[str]) -> list[str]:
-    """Return the names of the workloads that a system with these facets runs unless the user names some."""
+    """Return the names of the default workloads for a system with these facets."""
     return [name for name, factory in WORKLOADS.items() if all(facet in facets for facet in factory({}).facets)]
 
 

@@ -23,11 +23,11 @@ from kingslayer.workloads.register import READ, VALUES, RegisterWorkload
 from kingslayer.workloads.workload import FacetClient, Traits, require
 
 OPS_PER_KEY: Final = 80
-"""Fewer than for plain registers, because every read returns the whole list."""
+"""Operations per list. This is lower than for registers, because every read returns the whole list."""
 
 
 class ListClient(FacetClient):
-    """Does the operation read, and the one that appends.
+    """A client that reads lists, and appends to them by compare-and-set.
 
     Args:
         facet: the register that holds the lists.

@@ -21,7 +21,7 @@ class Canary(NamedTuple):
         store: returns the time to live that the server granted.
         is_there: reads it back.
         ttl_s: a time to live that the server is known to accept; 0 if the state never expires.
-        is_taken: reading it back takes it if it is gone, so only the first attempt is conclusive.
+        is_taken: the check acquires the canary if it is gone, so only the first check is conclusive.
     """
 
     facet: str
@@ -56,7 +56,10 @@ async def _is_locked(facet: Lock, key: str, ttl_s: float) -> bool:
 
 
 def _awaited(facet: str, what: str, take: Callable[[Any, str, float], Awaitable[float]]) -> Canary:
-    """Return the canary of a service whose only request may wait. It is there if a rival waits in vain."""
+    """Return a canary for a service with only a blocking acquire.
+
+    It is intact if a second acquire fails or times out.
+    """
 
     async def is_there(client: Any, key: str, ttl_s: float) -> bool:
         try:
@@ -82,7 +85,7 @@ async def _campaign_anew(facet: Election, key: str, ttl_s: float) -> float:
 
 
 def fitted(canary: Canary, features: Features) -> Canary:
-    """Return a canary that knows its time to live although the server chooses it, or has none."""
+    """Adapt a canary to a service whose TTL is fixed by the server, or whose holds never expire."""
     if features.expires and not features.ttl_s:
         return canary
 
@@ -121,7 +124,7 @@ async def _attach(facet: Leases, key: str, ttl_s: float) -> float:
 
 
 def of_transactions(write: str) -> Canary:
-    """Return the canary of transactions whose parts write with this name: "w" or "append"."""
+    """Return a canary that is stored by a transaction. `write` is the micro-operation: "w" or "append"."""
 
     async def store(facet: Transactions, key: str, ttl_s: float) -> float:
         await facet.transact([[write, key, 1]])

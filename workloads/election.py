@@ -28,18 +28,18 @@ WATCH_SHARE: Final = 0.25
 """How long a watch lasts, as a share of the time to live."""
 
 STUCK_TTLS: Final = 5.0
-"""After the last heal, an election that nobody wins for this many times to live is stuck."""
+"""After the last heal, an election is stuck if nobody wins it for this many TTLs."""
 
 QUICK_TRIES: Final = 3
 PAUSE_MIN_S: Final = 3.0
-"""The shortest pause after this many failed final campaigns. A service may have raised a short time to live."""
+"""The minimum pause after QUICK_TRIES failed final campaigns, because a service may round a short TTL up."""
 
 OBSERVERS: Final = 0.5
-"""How often a process observes an election instead of campaigning."""
+"""The probability that a process observes an election instead of campaigning."""
 
 
 def _named_leaders(history: History) -> Iterator[Answer]:
-    """Return every answer that names a leader. It keeps the rule if the leader is a candidate."""
+    """Yield each response that names a leader, and whether that leader was ever a candidate."""
     candidates = {history.value(operation.invocation, Candidate).id for operation in history.operations((CAMPAIGN,))}
     for told in of_clients(history):
         if not told.itself:
@@ -50,17 +50,12 @@ LEADERS: Final = FacetRule("the id of a leader is the candidate that was given t
 
 
 class ElectionClient(HoldingClient):
-    """Does the operations campaign, renew, resign, leader, watch, freeze and write.
-
-    Args:
-        facet: unopened.
-        guarded: the protected resources of the run.
-    """
+    """Does the operations campaign, renew, resign, leader, watch, freeze and write."""
 
     _facet: Election
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call; return the leadership with the answer."""
+        """Perform one call, and return its value for the history."""
         if call.f == "campaign":
             return await self._campaign(call.key, call.value["id"], call.value["ttl_s"])
         if call.f == "leader":
@@ -71,7 +66,7 @@ class ElectionClient(HoldingClient):
         return await super().invoke(call)
 
     async def ask(self, call: Call, hold: Hold) -> bool:
-        """See HoldingClient."""
+        """Renew or resign a leadership, and return whether it was still valid."""
         if call.f == "renew":
             return await self._facet.renew(call.key, hold.given)
         if call.f == "resign":
@@ -108,7 +103,7 @@ class ElectionClient(HoldingClient):
 
 
 class ElectionWorkload(HoldingWorkload):
-    """Each process again and again chooses an election, and observes it or campaigns in it.
+    """Each process repeatedly picks an election, and either observes it or campaigns in it.
 
     Args:
         options: ttl_s, the time to live of a leadership in seconds.
@@ -126,14 +121,14 @@ class ElectionWorkload(HoldingWorkload):
         self._numbers = itertools.count(1)
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
-        self._pace_s = self.usual_ttl_s if self._is_lasting else self.ttl_s
+        self._pace_s = self.usual_ttl_s if self._never_expires else self.ttl_s
 
     def client(self, facet: Election) -> Client:
         """Return a client of one election facet."""
         return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
     def final(self) -> Generator:
-        """Win every election once more, then ask who leads. The pause lets a campaign that was cut off run out."""
+        """Win every election once more, then ask who leads. Pauses let interrupted campaigns expire."""
         campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self._pace_s
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
@@ -143,7 +138,7 @@ class ElectionWorkload(HoldingWorkload):
     def checkers(self) -> Sequence[Checker]:
         """Check the elections, and that somebody can win each of them in the end."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
-        return (LEADERS, Elections(self.features), Liveness(self._offered("campaign", "leader"), bound_s))
+        return (LEADERS, Elections(self.features), Liveness(self._supported("campaign", "leader"), bound_s))
 
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""

@@ -1,8 +1,8 @@
-"""What the workloads `lock` and `election` share: clients that hold something for a limited time, and what it protects.
+"""The common base of the workloads `lock` and `election`, whose clients hold a lease on a protected resource.
 
 A lock or a leadership protects a resource outside the system. While a client believes that it holds it, the client
-writes to that resource. It believes so like a careful program: by its own clock, until the time to live has passed
-since before it sent its request, or its last renewal.
+writes to that resource. Like a careful program, it counts the time to live on its own clock, from just before it sent
+its request or its last renewal.
 
 A client that *freezes* looks at its clock, falls silent for longer than the time to live, and then writes without
 another look. No lock can prevent that; only a resource that checks fencing tokens can.
@@ -39,7 +39,7 @@ _ENDS: Final = ("release", "resign")
 class Guarded:
     """The protected resources of one run, two for each key: one takes every write, the other refuses stale tokens.
 
-    All clients share this object. So every write has its place in one order, whatever the network does.
+    All clients share this object, so writes are totally ordered, whatever the network does.
     """
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class Guarded:
             token: the writer's fencing token, if it has one.
 
         Returns:
-            "sequence": the place of this write among all writes of the run, from 1; "fenced": whether the resource that
+            "sequence": this write's 1-based index among all writes of the run; "fenced": whether the resource that
             checks tokens accepted it, None without a token.
         """
         self._sequence += 1
@@ -68,15 +68,14 @@ class Guarded:
 
 @dataclass(slots=True)
 class Hold:
-    """What a client knows of a lock or a leadership that it got.
+    """A client's record of a lock or a leadership that it was granted.
 
     Attributes:
         given: the Grant or the Leadership.
         token: the fencing token or the term.
         identity: what the history records to identify it.
-        ttl_s: time to live, in seconds.
-        until_s: how long the client believes that it holds it, by its own clock.
-        frozen: whether it has looked at its clock and then frozen.
+        until_s: when the hold expires, by the client's own clock.
+        frozen: the client froze after its last expiry check, so its next write is unchecked.
     """
 
     given: Any
@@ -88,12 +87,7 @@ class Hold:
 
 
 class HoldingClient(FacetClient, ABC):
-    """The base of the clients: renews, gives back, freezes, and writes to what is protected.
-
-    Args:
-        facet: unopened.
-        guarded: the protected resources of the run.
-    """
+    """The base class of lock and election clients: renews, releases, freezes, and writes to the protected resource."""
 
     def __init__(self, facet: Facet, guarded: Guarded, features: Features = FULL) -> None:
         super().__init__(facet)
@@ -101,14 +95,14 @@ class HoldingClient(FacetClient, ABC):
         self.holds: dict[str, Hold] = {}
 
     def note(self, key: str, hold: Hold) -> dict[str, Any]:
-        """Note a new hold, and return what the history records of it."""
+        """Remember a new hold, and return its value for the history."""
         self.holds[key] = hold
         if not self._features.expires:
             hold.until_s = math.inf
         return hold.identity | {"ttl_s": hold.ttl_s if self._features.expires else None}
 
     def require_free(self, key: str) -> None:
-        """Do not take again what this client still holds: a service that is re-entrant would rightly grant it.
+        """Refuse to acquire a key that this client still holds, because a re-entrant service would grant it again.
 
         Raises:
             Definite: the client believes that it holds the key.
@@ -119,10 +113,10 @@ class HoldingClient(FacetClient, ABC):
 
     @abstractmethod
     async def ask(self, call: Call, hold: Hold) -> bool:
-        """Renew a hold, give it back, or ask for it; return whether the service says that it was valid."""
+        """Renew, release or query a hold, and return whether the service says that it was valid."""
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call on something that this client has got; return its identity and the answer."""
+        """Perform a call on an existing hold, and return the hold's identity with the result."""
         if call.f == DISCONNECT:
             self.holds.clear()
             return await self.reconnect()
@@ -130,7 +124,7 @@ class HoldingClient(FacetClient, ABC):
         if hold is None:
             raise Definite("this client does not hold it")
         if call.f == "freeze":
-            _require_belief(hold)
+            _require_unexpired(hold)
             hold.frozen = True
             return hold.identity
         if call.f == "write":
@@ -150,13 +144,13 @@ class HoldingClient(FacetClient, ABC):
     async def _write(self, key: str, hold: Hold) -> dict[str, Any]:
         """Write if the client believes that it holds the key. After a freeze, it does not look at its clock again."""
         if not hold.frozen:
-            _require_belief(hold)
+            _require_unexpired(hold)
         hold.frozen = False
         await self.alive()
         return self._guarded.write(key, hold.token)
 
 
-def _require_belief(hold: Hold) -> None:
+def _require_unexpired(hold: Hold) -> None:
     if now_s() >= hold.until_s:
         raise Definite(EXPIRED)
 
@@ -167,11 +161,11 @@ def now_s() -> float:
 
 
 class HoldingWorkload(ABC):
-    """The base of the workloads: what clients do with a lock or a leadership.
+    """The base class of the lock and election workloads. It scripts how a holder behaves.
 
     Attributes:
         usual_ttl_s: the time to live without the option `ttl_s`.
-        renewal, end: the operations that renew it and give it back.
+        renewal, end: the names of the operations that renew and release a hold.
         questions: other operations that ask whether it is still valid.
         late_s: how much longer than the time to live a client sometimes freezes.
     """
@@ -188,23 +182,26 @@ class HoldingWorkload(ABC):
         self.features = features = features_in(options)
         self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
         self.guarded = Guarded()
-        self._is_lasting = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
+        self._never_expires = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
 
     def _tracked(self, client: Client) -> Client:
-        return OrphanTracker(client, self._lasting) if self._is_lasting else client
+        return OrphanTracker(client, self._lasting) if self._never_expires else client
 
-    def _offered(self, *operations: str) -> list[str]:
-        """Return those of some operations that the service has."""
+    def _supported(self, *operations: str) -> list[str]:
+        """Filter out the operations that the service does not support."""
         return [f for f in operations if self.features.has_method(self.facets[0], f)]
 
     def _final_keys(self, keys: Sequence[str], *, has_one: bool) -> Sequence[str]:
-        """Return the keys that must become free. A service with only one lock has none after its first orphan."""
+        """Return the keys that must be acquirable at the end.
+
+        A single-lock service has none once its lock is orphaned.
+        """
         free = self._lasting.free(keys)
         return [] if has_one and free != keys else free
 
     def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
-        """Return its traits. With one key there is no canary: the service may have only one lock, under any name."""
+        """Return the workload's Traits. With one key there is no canary, because the service may have only one lock."""
         kind = canary._replace(ttl_s=self.ttl_s) if len(keys) > 1 else None
         why_not = (
             "" if kind else f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
@@ -216,7 +213,7 @@ class HoldingWorkload(ABC):
         return Traits((*grants, self.renewal), ("acquire", "campaign", "freeze", "write"), kind, why_not)
 
     def generator(self) -> Generator:
-        """Return what each process does, without end."""
+        """Return each client's infinite generator of operations."""
         return script(self.process)
 
     @abstractmethod
@@ -224,34 +221,34 @@ class HoldingWorkload(ABC):
         """Yield the operations of one process."""
 
     def use(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Use a lock or a leadership in one of five ways."""
-        renewing = self._renewing if self._offered(self.renewal) else self._briefly
+        """Yield a holder's operations: it releases early, renews, overstays, freezes or abandons the hold."""
+        renewing = self._renewing if self._supported(self.renewal) else self._briefly
         ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
-        if self._is_lasting:
+        if self._never_expires:
             ways, ttl_s = (self._briefly,) * 7 + (renewing, self._too_long), 1.0
         yield from random.choice(ways)(random, key, ttl_s)
 
     def _briefly(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Hold it for less than the time to live."""
+        """Write a few times, and release before the TTL expires."""
         for _ in range(random.randint(1, 4)):
             yield Call("write", key)
             yield random.uniform(0, ttl_s / 8)
-            yield Call(random.choice(self._offered(*self.questions, self.renewal, "write")), key)
-        yield from self._give_back(key)
+            yield Call(random.choice(self._supported(*self.questions, self.renewal, "write")), key)
+        yield from self._release(key)
 
     def _renewing(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Hold it for longer than the time to live, and renew it in time."""
+        """Keep the hold for longer than its TTL, by renewing it in time."""
         for _ in range(random.randint(3, 8)):
             yield random.uniform(0.2, 0.6) * ttl_s
             if (yield Call(self.renewal, key)) != "ok" or (yield Call("write", key)) != "ok":
                 break
-        yield from self._give_back(key)
+        yield from self._release(key)
 
     def _too_long(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Do nothing until the time to live is over, or nearly. Then ask for it, renew it and give it back."""
+        """Idle until around expiry, then query, renew and release the hold in random order."""
         yield Call("write", key)
         yield random.uniform(0.7, 2) * ttl_s
-        operations = self._offered(*self.questions, self.renewal, self.end)
+        operations = self._supported(*self.questions, self.renewal, self.end)
         for f in random.sample(operations, len(operations)):
             yield Call(f, key)
 
@@ -263,14 +260,14 @@ class HoldingWorkload(ABC):
             longest_s = self.late_s + 2 * ttl_s if random.random() < 0.2 else 2 * ttl_s
             yield random.uniform(1.05 * ttl_s, longest_s)
             yield Call("write", key)
-        if operations := self._offered(*self.questions, self.renewal):
+        if operations := self._supported(*self.questions, self.renewal):
             yield Call(random.choice(operations), key)
-        yield from self._give_back(key)
+        yield from self._release(key)
 
     def _abandoning(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Write, and never give it back."""
+        """Write once, and never release the hold."""
         yield Call("write", key)
 
-    def _give_back(self, key: str) -> Script:
-        if self._offered(self.end):
+    def _release(self, key: str) -> Script:
+        if self._supported(self.end):
             yield Call(self.end, key)

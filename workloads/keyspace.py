@@ -1,4 +1,4 @@
-"""The workload `keyspace`: transactions on ordered keys, whose service tells the revision of each of them."""
+"""The workload `keyspace`: transactions on ordered keys, each of which returns its revision."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ KEPT: Final = 40
 """How many revisions a compaction leaves."""
 BACK_MAX: Final = 80
 AHEAD_MAX: Final = 5
-"""How far from the newest known revision a read may ask. So some ask for a compacted or a future one."""
+"""How far behind and ahead of the newest revision a read may be. Some reads hit compacted or future revisions."""
 
 
 class Revisions(Keyspace, Protocol):
@@ -67,7 +67,7 @@ class KeyspaceClient(FacetClient):
         self._seen: dict[str, int] = {}
 
     async def invoke(self, call: Call) -> Any:
-        """Do one transaction; return it with what it saw."""
+        """Perform one transaction or compaction, and return its result."""
         if call.f == COMPACT:
             await self._facet.compact(call.value)
             return call.value
@@ -93,7 +93,7 @@ class KeyspaceClient(FacetClient):
 
 
 class KeyspaceWorkload:
-    """Ranges, puts, deletions, and changes on the condition that a key has not changed.
+    """A mix of range reads, puts, deletes and conditional writes.
 
     Args:
         options: old_reads: "alone" adds compactions, and transactions that only read, at old revisions. "in-writes"
@@ -113,11 +113,11 @@ class KeyspaceWorkload:
             self.facets = ("revisions",)
 
     def client(self, facet: Keyspace) -> Client:
-        """Return a client of one facet."""
+        """Wrap a keyspace facet in this workload's client."""
         return KeyspaceClient(facet, self._known)
 
     def generator(self) -> Generator:
-        """Return transactions, without end."""
+        """Return an infinite generator of transactions."""
         return calls(self._transaction if self._old_reads == "no" else self._with_past)
 
     def final(self) -> Generator:
@@ -155,7 +155,7 @@ class KeyspaceWorkload:
 
 
 def _some(random: Random, kind: type[Range | Delete], count_max: int) -> Range | Delete:
-    """Return a part for some keys that follow each other."""
+    """Return a Range or a Delete over up to `count_max` consecutive keys."""
     names = [*KEYS, *MORTAL, ALL.end]
     first = random.randrange(len(names) - 1)
     return kind(names[first], names[min(first + random.randint(1, count_max), len(names) - 1)])

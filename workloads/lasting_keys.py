@@ -1,4 +1,4 @@
-"""The keys of a service whose holds do not expire during a run."""
+"""Key rotation for locks and elections that never expire, where a lost holder would block its key forever."""
 
 from __future__ import annotations
 
@@ -14,53 +14,55 @@ from kingslayer.history.op import Call
 _GRANTS: Final = ("acquire", "try_acquire", "campaign")
 _ENDS: Final = ("release", "resign")
 ORPHAN_SHARE: Final = 0.1
-"""How often a client asks for the last orphan instead of its successor. The service must still refuse it."""
+"""The probability of requesting the last orphaned key instead of its replacement, to check that it stays held."""
 
 
 class LastingKeys:
-    """Replaces each orphan by a new key: l0 by l0-1, and so on. An orphan may be held, and nobody can give it back."""
+    """Replaces orphaned keys: l0 by l0-1, and so on. A key is orphaned if it may be held and nobody can release it."""
 
     def __init__(self) -> None:
         self._generations = Counter[str]()
         self.holders = Counter[str]()
 
     def choose(self, random: Random, keys: Sequence[str]) -> str:
-        """Return the present form of one of the keys, or sometimes the one before."""
+        """Pick a random key, and return its current name or, occasionally, its previous one."""
         key = random.choice(keys)
         generation = self._generations[key]
         return _name(key, generation - 1 if generation and random.random() < ORPHAN_SHARE else generation)
 
     def orphan(self, name: str) -> None:
-        """Replace a key, unless that was done before."""
+        """Retire an orphaned key, unless it was already retired."""
         key = name.partition("-")[0]
-        self._generations[key] += name == _name(key, self._generations[key])
+        if name == _name(key, self._generations[key]):
+            self._generations[key] += 1
 
     def free(self, keys: Sequence[str]) -> list[str]:
-        """Return for each key its newest form that certainly is free."""
-        for name in +self.holders:
-            self.orphan(name)
+        """Retire all keys that are still held, and return the current name of each key."""
+        for name, count in self.holders.items():
+            if count > 0:
+                self.orphan(name)
         return [_name(key, self._generations[key]) for key in keys]
 
 
 class OrphanTracker:
-    """A client of locks or elections that reports the orphans which it leaves."""
+    """Wraps a lock or election client, and retires each key that the client may have left held."""
 
     def __init__(self, client: Client, keys: LastingKeys) -> None:
         self._client, self._keys = client, keys
         self._held: set[str] = set()
 
     async def open(self) -> None:
-        """See Client."""
+        """Open the wrapped client."""
         await self._client.open()
 
     async def close(self) -> None:
-        """See Client."""
+        """Retire the keys that the client still holds, and close it."""
         for name in self._held:
             self._keys.orphan(name)
         await self._client.close()
 
     async def invoke(self, call: Call) -> Any:
-        """See Client."""
+        """Perform a call. Retire its key if a release fails, or if an acquisition has an unknown outcome."""
         try:
             result = await self._client.invoke(call)
         except BaseException as error:

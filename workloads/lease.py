@@ -36,17 +36,17 @@ VALID: Final = 8
 RENEWALS_MAX: Final = 20
 """A lease is renewed at most this many times."""
 ENDED: Final = 40
-"""How many of the last leases that nobody renews are still read, which is for some ten seconds."""
+"""How many ended leases the clients keep reading. This covers about ten seconds."""
 REVOKED: Final = 0.3
 """Share of the leases that end by a revoke."""
 TOO_LATE: Final = 0.03
-"""How often a client renews a lease that may have ended long ago."""
+"""The probability of renewing a lease that may have expired long ago."""
 PAUSE_S: Final = 0.15
 """Mean time between two operations of one client."""
 
 
 def _new_leases(history: History) -> Iterator[Answer]:
-    """Return the grants that could have returned an old id: all but the first one of each client.
+    """Yield whether each grant has a new id. A client's first grant counts only if its id is a duplicate.
 
     Some services give each client one lease, and return it again and again.
     """
@@ -69,7 +69,6 @@ class LeaseClient(FacetClient):
     """Does the operations grant, attach, keep_alive, revoke and read. The workload gives each lease a name.
 
     Args:
-        facet: unopened.
         ids: the service's ids of all clients' leases, by name.
     """
 
@@ -80,7 +79,7 @@ class LeaseClient(FacetClient):
         self._ids = ids
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call.
+        """Perform one lease operation.
 
         Returns:
             grant: {"id", "ttl_s"}; keep_alive, revoke: {"held"}, whether the lease was valid; attach: the value;
@@ -111,7 +110,7 @@ def _key(name: str) -> str:
 
 
 class LeaseWorkload:
-    """A few leases at a time, which all clients renew for a while."""
+    """Keeps a few leases active, which all clients renew until they are revoked or left to expire."""
 
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"
@@ -134,7 +133,7 @@ class LeaseWorkload:
         return LeaseClient(facet, self._ids)
 
     def generator(self) -> Generator:
-        """Return what each process does, without end."""
+        """Return each client's infinite generator of operations."""
         return script(self._process)
 
     def final(self) -> Generator:

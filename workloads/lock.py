@@ -27,7 +27,7 @@ LATE_TTLS: Final = 2.0
 little."""
 
 LATE_MIN_S: Final = 2.0
-"""However short a TTL is, a service may look for expired locks only once a second or so."""
+"""The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
 
 PAUSE_S: Final = 0.1
 """Mean time between two tries. If clients tried all the time, a waiting `acquire` would never get a lock."""
@@ -39,7 +39,7 @@ HOT_TURNS: Final = 4
 
 
 class Identities:
-    """Notices clients that take locks under one identity. A re-entrant service lets them share a lock, and is right.
+    """Detects clients that share one owner id, to which a re-entrant service would rightly grant the same lock.
 
     Such a facet returns the same few ids again and again. Ids that the service chooses are mostly new, or they are the
     tokens. If two clients get one of those at once, the service has granted the lock twice.
@@ -51,10 +51,10 @@ class Identities:
         self._repeated = 0
 
     def note(self, call: Call, hold: Hold) -> None:
-        """Note a grant.
+        """Record a grant, and check that its id is not shared.
 
         Raises:
-            ContractError: another client holds the lock with the same id, which is an identity.
+            ContractError: another client holds the lock under the same owner id.
         """
         name = (call.key, freeze(identifier(hold.given.id)))
         self._repeated += name in self._seen
@@ -68,13 +68,7 @@ class Identities:
 
 
 class LockClient(HoldingClient):
-    """Does the operations acquire, try_acquire, extend, is_held, release, freeze and write.
-
-    Args:
-        facet: unopened.
-        guarded: the protected resources of the run.
-        identities: of the clients of the run.
-    """
+    """Does the operations acquire, try_acquire, extend, is_held, release, freeze and write."""
 
     _facet: Lock
 
@@ -83,7 +77,7 @@ class LockClient(HoldingClient):
         self._identities = identities
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call; return the grant's token with the answer."""
+        """Perform one call, and return its value for the history, which includes the fencing token."""
         if call.f not in ("acquire", "try_acquire"):
             return await super().invoke(call)
         asked_s, ttl_s = now_s(), call.value["ttl_s"]
@@ -103,7 +97,7 @@ class LockClient(HoldingClient):
         return value | {"ended": True} if grant.ended else value
 
     async def ask(self, call: Call, hold: Hold) -> bool:
-        """See HoldingClient."""
+        """Extend, query or release a lock, and return whether it was still held."""
         if call.f == "extend":
             return await self._facet.extend(hold.given, hold.ttl_s)
         if call.f == "is_held":
@@ -134,7 +128,7 @@ class LockWorkload(HoldingWorkload):
         self._keys = key_names(options, "l")
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
-        self._take = self._offered("try_acquire", "acquire")[0]
+        self._take = self._supported("try_acquire", "acquire")[0]
         canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
 
@@ -150,7 +144,7 @@ class LockWorkload(HoldingWorkload):
             self._final_keys(self._keys + self._hot_keys, has_one=has_one), tries
         )
         if (
-            self._is_lasting
+            self._never_expires
             and "connection" in self.features.endings
             and "try_acquire" in self.features
             and not has_one
@@ -160,7 +154,7 @@ class LockWorkload(HoldingWorkload):
 
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""
-        freed_s = 0.0 if self._is_lasting else self.ttl_s + self.late_s
+        freed_s = 0.0 if self._never_expires else self.ttl_s + self.late_s
         free = Liveness((self._take,), max(STUCK_S, freed_s), exclusive=("acquire", "try_acquire"))
         return (
             MutualExclusion(self.features),
@@ -171,7 +165,7 @@ class LockWorkload(HoldingWorkload):
     def process(self, random: Random) -> Script:
         """Yield the operations of one process."""
         while True:
-            yield from self._hurry(random)
+            yield from self._use_hot_locks(random)
             key = self._lasting.choose(random, self._keys)
             ttl_s = self.features.ttl_s or round(self.ttl_s * random.choice((1, 1, 2, 3)) / 3, 3)
             f = self._take if random.random() < 0.7 else "acquire"
@@ -179,7 +173,7 @@ class LockWorkload(HoldingWorkload):
                 yield from self.use(random, key, ttl_s)
             yield random.uniform(0, 2 * PAUSE_S)
 
-    def _hurry(self, random: Random) -> Script:
+    def _use_hot_locks(self, random: Random) -> Script:
         """Take a few hot locks in turn, and give each back after one write."""
         for _ in range(HOT_TURNS if self._hot_keys else 0):
             key = self._lasting.choose(random, self._hot_keys)

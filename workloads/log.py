@@ -18,11 +18,11 @@ from kingslayer.history.op import Call
 from kingslayer.workloads.workload import KEYS, STUCK_S, FacetClient, Traits, key_names
 
 BEHIND: Final = 30
-"""While faults happen, a poll begins up to this many offsets before the end of the polls so far."""
+"""During faults, a poll starts up to this many offsets before the last polled offset."""
 
 
 class LogClient(FacetClient):
-    """Does `send` and `poll`, and tells the workload the offsets."""
+    """Performs `send` and `poll`, and tracks the last offsets for the generator."""
 
     _facet: Log
 
@@ -31,7 +31,7 @@ class LogClient(FacetClient):
         self._sent, self._polled = sent, polled
 
     async def invoke(self, call: Call) -> dict[str, Any]:
-        """Do one call, and answer in the form of the model kafka."""
+        """Perform one call, and return its result in the format of the Kafka checker."""
         if call.f == "send":
             offset = self._sent[call.key] = await self._facet.send(call.key, call.value)
             return {"offset": offset}
@@ -73,7 +73,7 @@ class LogWorkload:
         return mix(calls(send), calls(send), calls(poll))
 
     def final(self) -> Generator:
-        """Return for each log one send and the polls up to it. Without that send, a lost end might only be late."""
+        """Send a last message to each log, and poll up to it. That tells lost messages from delayed ones."""
         return on_keys(lambda: self._keys, 1, lambda key: script(lambda _: self._read_all(key)))
 
     def _read_all(self, key: str) -> Script:

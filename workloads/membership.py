@@ -35,7 +35,7 @@ CHANGE_S: Final = 0.4
 """Mean time between two changes."""
 
 FINAL_TRIES: Final = 25
-"""How often a change is tried in the end. After a fault, a cluster may refuse changes for some seconds."""
+"""The number of attempts at the final membership change. A cluster may refuse changes just after a fault."""
 
 VOTING: Final = ("no", "yes")
 
@@ -44,7 +44,7 @@ _REGISTER: Final = ("read", "write", "cas")
 
 
 class _Spares:
-    """What the clients know of the spares. A spare's name is its address, in the loopback network of each node."""
+    """Tracks which spares may be members. A spare's name is a loopback address."""
 
     def __init__(self) -> None:
         self._addresses = (f"127.1.{high}.{low}" for high, low in itertools.product(range(256), range(1, 255)))
@@ -70,19 +70,13 @@ class _Spares:
         self._present.pop(name, None)
 
     def seen(self, names: set[str]) -> None:
-        """Note a list of members."""
+        """Mark the spares in a member list as present."""
         for name in self._asked & names:
             self.came(name)
 
 
 class MembershipClient:
-    """Does the operations join, leave, members, health and leader, and those of the workload `register`.
-
-    Args:
-        membership, register: unopened.
-        spares: the spares of the run.
-        voting: whether the spares vote.
-    """
+    """Does the operations join, leave, members, health and leader, and those of the workload `register`."""
 
     def __init__(self, membership: Membership, register: Register, spares: _Spares, *, voting: bool) -> None:
         self._membership = membership
@@ -103,7 +97,7 @@ class MembershipClient:
             await self._register.close()
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call.
+        """Perform one membership or register operation.
 
         Returns:
             join, leave: {"id"}; members: [[id, name], …]; health: the members that this node knows, with the fields of
@@ -117,7 +111,7 @@ class MembershipClient:
             return [[identifier(member.id), member.name] for member in members]
         if call.f == "health":
             known = await self._membership.health()
-            return msgspec.to_builtins([msgspec.structs.replace(each, id=identifier(each.id)) for each in known])
+            return msgspec.to_builtins([msgspec.structs.replace(member, id=identifier(member.id)) for member in known])
         if call.f == "leader":
             return await self._membership.leader()
         if call.f == "join":
@@ -202,7 +196,7 @@ class MembershipWorkload:
         return Call("leave", present) if present else Call("join", self._spares.new())
 
     def _last_change(self, random: Random) -> Script:
-        """Let one process try for a while; the others do nothing."""
+        """Retry one last membership change. Only the first process that gets here does so."""
         if self._changed_last:
             return
         self._changed_last = True

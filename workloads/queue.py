@@ -33,14 +33,14 @@ PROBE_S: Final = 0.2
 """The queue is empty when it has delivered this many probes, this far apart, and no new value. Probes are negative."""
 FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16
-"""While no probe comes out, each round puts in twice as many. A queue may lose many values before it works again."""
+"""The maximum probes per round. Their number doubles while none is delivered, because a queue may drop many."""
 DRAIN_S: Final = 30.0
 DRAINS_MAX: Final = 100
 """A drain is started up to this many times, PROBE_S apart, if its client cannot connect or followers refuse it."""
 BACKLOG: Final = 3
 """Clients leave this many values in the queue, so that a fault always has some to lose."""
 BACKLOG_AT_MOST_ONCE: Final = 100
-"""Where a dequeue of unknown outcome excuses a missing value, a fault needs more to lose."""
+"""The backlog of at-most-once queues. It is larger, because each indefinite dequeue excuses one lost value."""
 
 
 @dataclass(slots=True)
@@ -67,7 +67,7 @@ class QueueClient(FacetClient):
         self._values, self._has_value = values, False
 
     async def invoke(self, call: Call) -> Any:
-        """Acknowledge the value of the last call, and do this one. A client whose call timed out gets no other."""
+        """Acknowledge the previously dequeued value, which is now in the history, and then perform the call."""
         if self._has_value:
             self._has_value = False
             with suppress(OpError):
@@ -116,7 +116,7 @@ class QueueClient(FacetClient):
             return
 
     async def _drain(self) -> list[int]:
-        """Return the values that come until none is missing, or until the queue is empty. They are not acknowledged."""
+        """Dequeue until no confirmed value is missing or the queue is empty, and return the new values."""
         await self._require_leader()
         found, probes, idle, burst = [], itertools.count(FIRST_PROBE - 1, -1), 0, 1
         while self._values.are_missing and idle < PROBES + _redelivery_s(self._features) / PROBE_S:
@@ -145,12 +145,12 @@ def _delivers_again(features: Features) -> bool:
 
 
 def _redelivery_s(features: Features) -> float:
-    """Return how long the description says that an unacknowledged value may stay away."""
+    """Return the longest declared delay before an unacknowledged value is redelivered."""
     return (features.ttl_s or 0) + (features.redelivery_s or 0)
 
 
 class _Drain(Generator, Source):
-    """One drain, which is tried again as long as it certainly did not begin."""
+    """Generates a single drain operation, and retries it after definite failures."""
 
     def __init__(self, lasts_s: float) -> None:
         self._left, self._due_ns, self._lasts_s = DRAINS_MAX, 0, lasts_s
@@ -193,7 +193,7 @@ class QueueWorkload:
         return QueueClient(facet, self._values, self._features)
 
     def generator(self) -> Generator:
-        """Return enqueues and dequeues. If they are equally many, values wait in the queue when a fault comes."""
+        """Return a mix of enqueues and dequeues. By default it keeps a backlog that a fault could lose."""
         values = itertools.count(1)
         backlog = BACKLOG if _delivers_again(self._features) else BACKLOG_AT_MOST_ONCE
 
@@ -216,5 +216,5 @@ class QueueWorkload:
             pass
 
     def checkers(self) -> Sequence[Checker]:
-        """Return the checker of the queue's kind of delivery."""
+        """Return the checker for at-least-once or at-most-once delivery."""
         return [TotalQueue() if _delivers_again(self._features) else AtMostOnceQueue()]

@@ -50,7 +50,7 @@ AWAITED_S: Final = 60.0
 """A run waits for abandoned tasks to come back if the timeout of a claim is at most this long."""
 
 LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
-"""What a worker tries after a freeze, in any order."""
+"""The operations that a worker attempts after a freeze, in random order."""
 _DIE: Final = "die"
 
 _FIELDS: Final = {
@@ -60,7 +60,7 @@ _FIELDS: Final = {
     "excluded": "excluded",
     "retries": "retries_max",
 }
-"""By optional part, the field of a task that needs it."""
+"""Maps each optional feature to the Task field that requires it."""
 
 SKILLS: Final[Sequence[tuple[str, ...]]] = (("cpu", "gpu"), ("cpu",), ("gpu",), ())
 """The capabilities of the workers, in turn. The first worker has all of them."""
@@ -69,7 +69,7 @@ NEEDS: Final[Sequence[tuple[str, ...]]] = ((), (), (), ("cpu",), ("cpu",), ("gpu
 
 
 def _new_claims(history: History) -> Iterator[Answer]:
-    """Return every new claim. It keeps the rule if it names the worker that was to get the task."""
+    """Yield each granted claim, and whether it names the intended worker."""
     for operation in history.operations(("claim", "offer", "steal")):
         if operation.answer is not None:
             asked, claim = history.value(operation.invocation, Request), history.value(operation.answer, Claim)
@@ -83,10 +83,9 @@ NAMED_WORKERS: Final = FacetRule("the claim names the worker that was to get the
 
 @dataclass(frozen=True, slots=True)
 class Work(Generator):
-    """What the workers do, without end.
+    """The infinite generator of the workers' operations.
 
     Args:
-        board: on which the clients note their claims.
         timeout_s: how long a claim is valid.
     """
 
@@ -136,7 +135,7 @@ class _Work(Source):
             self._board.held[claim.worker].remove(claim)
 
     def _plan(self, context: Context) -> list[tuple[str, float]]:
-        """Return what a worker will do with a claim, and after how many seconds. It stops when the claim has ended."""
+        """Draw a worker's plan for a claim, as (operation, delay in seconds) pairs."""
         random, features, timeout_s = self._random, self._features, self._timeout_s
         is_patient = self._is_full and not features.ttl_s  # the user has chosen the timeout for this run
         usual_s, long_s = (timeout_s if is_patient else min(timeout_s, most_s) for most_s in (TIMEOUT_S, LONG_TTL_S))
@@ -219,12 +218,7 @@ class _Work(Source):
 
 @dataclass(frozen=True, slots=True)
 class Drain(Generator):
-    """Claim a task and complete it; repeat that until the task is completed or has failed.
-
-    Args:
-        board: on which the clients note their claims.
-        task: its id.
-    """
+    """Claim a task and complete it; repeat that until the task is completed or has failed."""
 
     board: Board
     task: str
@@ -288,7 +282,7 @@ class TaskClaimWorkload:
         return TaskClient(facet, self._board, self._features)
 
     def generator(self) -> Generator:
-        """Return what the workers do, without end."""
+        """Return the infinite generator of the workers' operations."""
         return Work(self._board, self._timeout_s, self._features)
 
     def final(self) -> Generator:

@@ -1,4 +1,4 @@
-"""The clients of the workload `task-claim`, and the board on which they note what they know of the tasks."""
+"""The client of the workload `task-claim`, and the task state that all clients share."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from kingslayer.history.op import Call
 from kingslayer.workloads.workload import FacetClient, require
 
 OVERTAKEN_S: Final = 0.05
-"""How long a claim of an unknown id waits for the answer to its submit."""
+"""How long to wait for a pending submit when a claim returns a task id that is not known yet."""
 
 
 @dataclass(slots=True)
 class Board:
-    """What the clients know of the tasks.
+    """The task state that clients record and the generator reads.
 
     Attributes:
         acknowledged: the tasks whose submission was acknowledged.
@@ -35,7 +35,7 @@ class Board:
         claims: how often each task was claimed.
         optional: the tasks that need not be handed out any more: they have a deadline, or a worker may have ended them.
         disconnected: the tasks whose worker closed its connection.
-        ids, names: by name, the id of each task for the service; and by the text of that id, its name.
+        ids, names: map task names to the server's ids, and back.
         originals: each claim as the facet returned it.
         waiting: an estimate of the tasks that were never claimed.
         empty_claims: how many claims in a row have found nothing.
@@ -55,26 +55,27 @@ class Board:
     empty_claims: int = 0
 
     def has_id(self, name: str) -> bool:
-        """Return whether the service can be asked for a task. It may have given its id to a later one."""
+        """Return whether a task's id still refers to it. A server may reuse the id for a later task."""
         return not self.ids or self.names.get(str(self.ids.get(name))) == name
 
     def granted(self, claim: Claim) -> Any:
         """Note a new claim; return it as the history records it."""
         self.held.setdefault(claim.worker, []).append(claim)
         self.recent.append(claim)
-        self.waiting = max(0, self.waiting - (claim.task not in self.claims))
+        if claim.task not in self.claims:
+            self.waiting = max(0, self.waiting - 1)
         self.claims[claim.task] += 1
         self.empty_claims = 0
         return msgspec.to_builtins(claim)
 
 
 def naming(claim: Claim) -> dict[str, Any]:
-    """Return the fields by which a report names its claim."""
+    """Return the fields that identify a claim: its worker, and its epoch if it has one."""
     return {"worker": claim.worker} | ({} if claim.epoch == UNNUMBERED else {"epoch": claim.epoch})
 
 
 def plain_task(name: str, timeout_s: float) -> Task:
-    """Return a task that needs no optional part. Its payload is its name, in case the server chooses the id."""
+    """Return a task that uses no optional feature. Its payload is its name, in case the server chooses the id."""
     return Task(name, payload=name, retries_max=3, timeout_s=timeout_s)
 
 

@@ -1,4 +1,4 @@
-"""The last phase of `task-claim` on a plain queue: workers take whatever comes, until no task is owed any more."""
+"""The final phase of `task-claim` on a plain queue: workers claim and complete tasks until none is outstanding."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from kingslayer.workloads.task_client import Board, naming, plain_task
 
 POLL_NS: Final = SECOND_NS // 4
 MARGIN: Final = 1.15
-"""Workers ask for this much longer than the checker needs."""
+"""Workers poll for this multiple of the time that the checker needs to declare a task lost."""
 AGAIN_MAX: Final = 20
-"""A task that comes back this often despite its completions ends the phase."""
+"""The phase ends if a task is claimed more than this many times although workers complete it."""
 
 
 def drain_queue(board: Board, delivery: Redelivery, timeout_s: float, skills: Sequence[str]) -> Generator:
-    """Return one more submit, so that there is something to claim, and then the claims and their completions."""
+    """Submit one last task, so that a claim can succeed, and then claim and complete all tasks."""
     numbers = itertools.count()
     submits = calls(lambda _: Call("submit", None, msgspec.to_builtins(plain_task(f"last{next(numbers)}", timeout_s))))
     return phases(on_keys(lambda: [None], 1, lambda _: until_ok(submits)), _Drain(board, delivery, skills))
@@ -65,7 +65,7 @@ class _Drain(Generator, Source):
             self._idle_s = 0.0
 
     def _count_idle_time(self, now_ns: int) -> None:
-        """Count the time between empty answers, as `asked_for` does."""
+        """Add up the time between empty claims, in the same way as the checker's `asked_for`."""
         if self.board.empty_claims > self._empty_claims > 0:
             self._idle_s += min((now_ns - self._empty_ns) / SECOND_NS, self.delivery.wait_s / 10)
         if self.board.empty_claims != self._empty_claims:
@@ -81,4 +81,4 @@ class _Drain(Generator, Source):
     def _is_owed(self, task: str) -> bool:
         board = self.board
         comes_back = self.delivery.expires or (task in board.disconnected and self.delivery.returns_on_disconnect)
-        return task in board.left and task not in board.optional and board.claims[task] < 1 + comes_back
+        return task in board.left and task not in board.optional and board.claims[task] < (2 if comes_back else 1)

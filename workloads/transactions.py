@@ -1,6 +1,6 @@
 """The workloads `txn-append`, `txn-register` and `bank`: transactions over several keys.
 
-A few keys are in use at a time, so that transactions meet. After some writes, other keys take their place.
+Only a few keys are active at a time, so that transactions conflict. Each key is replaced after some writes.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ FORM: Final = (
 
 
 class TransactionClient(FacetClient):
-    """Does the operation txn."""
+    """A client that runs transactions, and checks the shape of their results."""
 
     _facet: Transactions
 
     async def invoke(self, call: Call) -> Any:
-        """Do one transaction; return its parts with what was read."""
+        """Run one transaction, and return its micro-operations with the read values filled in."""
         if call.f != TXN:
             raise ContractError(f"the transaction client does not support the operation {call.f!r}")
         answer = await self._facet.transact(call.value)
@@ -53,7 +53,7 @@ class TransactionClient(FacetClient):
 
 
 class TxnAppendWorkload:
-    """Half of the parts append the elements 1, 2, …, and half read a list.
+    """List-append transactions: half of the micro-operations append a unique element, and half read a list.
 
     Args:
         options: consistency, the level that the system promises.
@@ -73,11 +73,11 @@ class TxnAppendWorkload:
         self._used = list(self._written)
 
     def client(self, facet: Transactions) -> Client:
-        """Return a client of one facet."""
+        """Wrap a transactions facet in this workload's client."""
         return TransactionClient(facet)
 
     def generator(self) -> Generator:
-        """Return transactions, without end."""
+        """Return an infinite generator of transactions."""
         return calls(self._transaction)
 
     def final(self) -> Generator:
@@ -103,7 +103,7 @@ class TxnAppendWorkload:
 
 
 class TxnRegisterWorkload(TxnAppendWorkload):
-    """Half of the parts write the values 1, 2, …, and half read."""
+    """Read-write transactions: half of the micro-operations write a unique value, and half read."""
 
     name = "txn-register"
     summary = "transactions write several registers and read them; they must be strictly serializable"
@@ -141,7 +141,7 @@ class BankWorkload:
         self._used: list[str] = []
 
     def client(self, facet: Transactions) -> Client:
-        """Return a client of one facet."""
+        """Wrap a transactions facet in this workload's client."""
         return BankClient(facet)
 
     def generator(self) -> Generator:

@@ -34,10 +34,10 @@ from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits
 PREFIXES: Final = ("a/", "b/", "c/")
 KEYS_PER_PREFIX: Final = 4
 WATCH_S_MAX: Final = 0.15
-"""How long a watch lasts, at most. An operation may take much longer."""
+"""The longest time for which a short watch collects changes."""
 FINAL_WATCH_S: Final = 0.5
 CANCEL_S: Final = 0.1
-"""How long a watch waits for the answer to its cancellation. The changes that it collected count without it, too."""
+"""The timeout for cancelling a watch. The collected changes are recorded even if it expires."""
 BACK_MAX: Final = 80
 """How many revisions back a watch may start."""
 AHEAD_MAX: Final = 10
@@ -47,15 +47,15 @@ KEPT: Final = 40
 COMPACTIONS: Final = ("behind", "newest")
 PROGRESS: Final = ("no", "yes")
 WATCHES: Final = ("short", "slow", "long")
-"""The values of the options of these names."""
+"""The allowed values of the options `compactions`, `progress` and `watches`."""
 BURST_MAX: Final = 24
 REST_MAX: Final = 60
-"""With compactions=newest: how many operations a burst of writes has at most, and the rest after its compaction."""
+"""With compactions=newest: the maximum operations in a write burst, and in the quiet period after it."""
 LONG_WATCHES: Final = 8
 LONG_S: Final = 30.0
 LONG_AHEAD_MAX: Final = 20_000
 IDLE_S: Final = 3.0
-"""With watches=long: this many run at a time, for this long, from this far ahead. They end after IDLE_S idle."""
+"""With watches=long: the number of watches, their duration, their furthest start, and their idle timeout."""
 STALL_S: Final = 4.0
 SLOW_S: Final = 6.0
 PADDING: Final = "." * 2000
@@ -63,10 +63,10 @@ PADDING: Final = "." * 2000
 
 
 class Progress(Watch, Protocol):
-    """Facet "progress": watches that also tell how far they have come."""
+    """Facet "progress": watches with progress notifications."""
 
     def watch_with_progress(self, prefix: str, start: int | None) -> AsyncIterator[Change | int]:
-        """Yield what `watch` yields, and in between revisions up to which every change has been yielded."""
+        """Yield changes and progress notifications. A notification is a revision up to which all was delivered."""
 
 
 class _Put(msgspec.Struct):
@@ -76,7 +76,7 @@ class _Put(msgspec.Struct):
 
 
 def _revisions(history: History) -> Iterator[Answer]:
-    """Return the revisions of all puts but the first. Each must be greater than those that were known before it."""
+    """Yield whether each put's revision exceeds those of all puts that completed before it began."""
     newest = 0
     returned: list[tuple[int, int]] = []  # a heap of the end of each put with its revision
     for operation in history.operations(("put",)):
@@ -95,11 +95,10 @@ REVISIONS_GROW: Final = FacetRule(
 )
 
 
-class _Known:
+class _KnownRevisions:
     """The revisions that the clients of a run know.
 
     Attributes:
-        newest: the newest revision.
         compacted: the first revision that a watch can start from, as far as the clients know.
         next: by prefix, the revision after the last one that a watch delivered.
         written: by prefix, the newest revision of an acknowledged write.
@@ -118,7 +117,7 @@ class _Known:
         self.watching = 0
 
     def refused(self, observed: Any) -> None:
-        """Note what the error of a watch or a compaction tells about the changes that the service stores."""
+        """Update the oldest available revision from the error of a watch or a compaction."""
         self.from_now |= observed == FROM_NOW
         if isinstance(observed, dict) and "from" in observed:
             self.expires, observed = True, observed["from"]
@@ -142,12 +141,14 @@ class WatchClient(FacetClient):
 
     _facet: Progress  # a Watch will do without `with_progress`
 
-    def __init__(self, facet: Watch, known: _Known, with_progress: bool = False, *, pads: bool = False) -> None:
+    def __init__(
+        self, facet: Watch, known: _KnownRevisions, with_progress: bool = False, *, pads: bool = False
+    ) -> None:
         super().__init__(facet)
         self._known, self._with_progress, self._pads = known, with_progress, pads
 
     async def invoke(self, call: Call) -> Any:
-        """Do one call.
+        """Perform one operation, and return its value for the history.
 
         Returns:
             put: {"value", "revision"}; delete: {"revision"}; revision, compact: a revision;
@@ -230,7 +231,8 @@ class WatchClient(FacetClient):
 
         async def end() -> None:
             before = -1
-            while before != (before := self._known.newest):
+            while before != self._known.newest:
+                before = self._known.newest
                 await asyncio.sleep(IDLE_S)
             if not limit.expired():
                 limit.reschedule(0)
@@ -246,8 +248,11 @@ class WatchClient(FacetClient):
 def _recorded(change: Change) -> list[Any]:
     """Return a change as the history records it, without the padding of its value if that is intact."""
     value = change.value
-    told = [] if value is UNSET else [value[0] if isinstance(value, list) and value[1:] == [PADDING] else value]
-    return [change.revision, change.key, *told]
+    if value is UNSET:
+        return [change.revision, change.key]
+    if isinstance(value, list) and value[1:] == [PADDING]:
+        value = value[0]
+    return [change.revision, change.key, value]
 
 
 def _some_key(random: Random) -> str:
@@ -273,7 +278,7 @@ class WatchWorkload:
     )
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._known = _Known()
+        self._known = _KnownRevisions()
         self._values = itertools.count(1)
         self._in_bursts = options.get("compactions") == "newest"
         self._is_long = options.get("watches") == "long"
@@ -295,18 +300,18 @@ class WatchWorkload:
     def generator(self) -> Generator:
         """Return the mix of operations, without end."""
         if self._is_long:
-            return calls(self._beside_long)
+            return calls(self._with_long_watches)
         if self._is_slow:
-            return calls(self._beside_slow)
+            return calls(self._with_slow_watches)
         if self._in_bursts:
             return calls(self._of_burst)
-        return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._look))
+        return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._revision_or_compaction))
 
     def final(self) -> Generator:
         """Watch each prefix from the first stored revision to the newest."""
 
         def of(prefix: str) -> Generator:
-            return until_ok(calls(lambda _: self._last(prefix)))
+            return until_ok(calls(lambda _: self._final_watch(prefix)))
 
         return on_keys(lambda: PREFIXES, 1, of)
 
@@ -314,8 +319,8 @@ class WatchWorkload:
         """Check the watches, and that they reach the newest change in the end."""
         return (REVISIONS_GROW, WatchChecker(), Liveness(("watch",), STUCK_S))
 
-    def _beside_long(self, random: Random) -> Call:
-        """Return a write; or sometimes, while there are too few, a long watch."""
+    def _with_long_watches(self, random: Random) -> Call:
+        """Return a write, or occasionally a long watch if fewer than LONG_WATCHES are running."""
         known = self._known
         if known.watching >= LONG_WATCHES or random.random() >= 0.05:
             return self._write(random)
@@ -325,20 +330,20 @@ class WatchWorkload:
             start += random.randrange(LONG_AHEAD_MAX)
         return Call("watch", call.key, {"start": start, "seconds": LONG_S}, LONG_S)
 
-    def _beside_slow(self, random: Random) -> Call:
-        """Return a write; or sometimes a slow watch, while there are too few, or rarely a compaction."""
+    def _with_slow_watches(self, random: Random) -> Call:
+        """Return mostly writes, with an occasional slow watch and a rare compaction."""
         draw = random.random()
         if draw < 0.05 and self._known.watching < LONG_WATCHES:
             call = self._watch(random)
             return Call("watch", call.key, call.value | {"seconds": SLOW_S, "stall_s": STALL_S}, SLOW_S)
-        return self._look(random) if draw > 0.999 else self._write(random)
+        return self._revision_or_compaction(random) if draw > 0.999 else self._write(random)
 
     def _of_burst(self, random: Random) -> Call:
-        """Return the next operation of a burst, its compaction, and the rest. Most bursts end with deletions."""
+        """Return the next operation of the cycle: a write burst, a compaction, and then only watches."""
         if not self._coming:
             burst = random.choices((self._write, self._write, self._watch), k=random.randint(1, BURST_MAX))
             burst += [self._delete] * random.randint(0, 4)
-            look = partial(self._look, kept=0, share=1.0)
+            look = partial(self._revision_or_compaction, kept=0, share=1.0)
             self._coming = [*burst, self._watch, look, *[self._watch] * random.randint(0, REST_MAX)]
         return self._coming.pop(0)(random)
 
@@ -364,8 +369,8 @@ class WatchWorkload:
         start = None if known.from_now else random.choice((*starts, *edge))
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
-    def _look(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:
-        """Ask for the newest revision; or, in this share of the calls, compact all but the `kept` ones before it."""
+    def _revision_or_compaction(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:
+        """Return a revision query or, with probability `share`, a compaction that keeps `kept` old revisions."""
         revision = self._known.newest - kept
         if revision > self._known.compacted and not self._known.from_now and random.random() < share:
             if not self._known.expires:
@@ -373,7 +378,7 @@ class WatchWorkload:
             self._known.compacted = revision  # or watches would start ever further back, and not catch up in time
         return Call("revision")
 
-    def _last(self, prefix: str) -> Call:
+    def _final_watch(self, prefix: str) -> Call:
         if self._known.from_now:
             return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         start, until = self._known.compacted, self._known.written.get(prefix, 0)

@@ -18,7 +18,7 @@ STUCK_S: Final = 10.0
 
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
-"""If the server chooses a longer time to live, the clients of a run do not wait for it."""
+"""A TTL that the server fixes above this limit is too long for a run to wait for expiry."""
 
 KEYS: Final = ("6", "3", "2", "1")
 """The values of the option `keys`, the default first: how many keys the clients use at a time."""
@@ -29,7 +29,7 @@ class Workload(Protocol):
 
     Attributes:
         name: such as "register".
-        summary: one line for people.
+        summary: a one-line description for help texts.
         facets: the facets that a system must have for this workload.
         options: what `--option` may set: by name the allowed values; () allows any value.
     """
@@ -80,7 +80,7 @@ def features_in(options: Mapping[str, Any]) -> Features:
 
 
 def traits_of(workload: Workload) -> Traits:
-    """Return the traits of a workload."""
+    """Return a workload's `traits`, or the defaults if it declares none."""
     return getattr(workload, "traits", Traits())
 
 
@@ -91,7 +91,7 @@ def must_recover(workload: Workload) -> list[str]:
 
 def stuck_after_s(workload: Workload) -> float:
     """Return how long a final operation of a workload must fail before it can count as stuck."""
-    return max((each.bound_s for each in workload.checkers() if isinstance(each, Liveness)), default=STUCK_S)
+    return max((checker.bound_s for checker in workload.checkers() if isinstance(checker, Liveness)), default=STUCK_S)
 
 
 @runtime_checkable
@@ -135,14 +135,13 @@ class FacetClient:
 
 
 def require(kept: bool, method: str, returned: Any, rule: str, error: type[ContractError] = ContractError) -> None:
-    """Check a rule that only a facet can break, and not the system behind it.
+    """Raise an error for a result that shows a bug in the client, rather than in the server.
 
     Args:
         kept: whether the answer keeps the rule.
-        method: of the facet, such as "register.read".
+        method: a name such as "register.read".
         returned: the answer, for the message.
         rule: what the method must do.
-        error: what is raised.
 
     Raises:
         ContractError: the answer breaks the rule.
@@ -152,7 +151,7 @@ def require(kept: bool, method: str, returned: Any, rule: str, error: type[Contr
 
 
 def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allowed: Sequence[str] = KEYS) -> list[str]:
-    """Return as many names as an option says.
+    """Return the key names prefix0, prefix1, …, as many as the option `name` asks for.
 
     Raises:
         UsageError: its value is not allowed.
@@ -163,12 +162,7 @@ def key_names(options: Mapping[str, Any], prefix: str, name: str = "keys", allow
 
 
 def seconds_option(options: Mapping[str, Any], name: str, usual_s: float) -> float:
-    """Return an option that is a time in seconds.
-
-    Args:
-        options: the options of the run.
-        name: of the option.
-        usual_s: the value if it is not given.
+    """Parse an option as a duration in seconds, with `usual_s` as its default.
 
     Raises:
         UsageError: it is not a number between 0.01 and 3600.
