@@ -1,4 +1,4 @@
-"""Watches idle nodes after the last heal: does something keep growing, and does a server end again and again?"""
+"""Monitors idle nodes after the last heal, for resource leaks and crash loops."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from kingslayer.harness.subjects.cluster.recovery import broken_disk
 from kingslayer.history.op import GROWTH
 
 RATES_MIN: Final = {"memory": 1 << 20, "disk": 256 << 10, "log": 20 << 10}
-"""Slower growth is not worth a remark, in bytes per second."""
+"""The lowest growth rates that are reported, in bytes per second."""
 PERIODS_S: Final = (0.2, 0.4, 0.8, 1.6)
-"""Something must grow in each of these periods. So a quiet node costs a run only the first."""
+"""Successive sampling periods. Sampling stops at the first period without growth."""
 LIVES_S: Final = 5.0
-"""A server that lives for this long after its start is in no loop."""
+"""A server that stays up for this long is not in a crash loop."""
 POLL_S: Final = 0.1
 
 
 async def watch(cluster: Cluster, recorder: Recorder) -> None:
-    """Record what keeps growing, and start dead servers again. Call it only if all nodes served after the heal."""
+    """Record resource growth, and restart dead servers. Call it only if all nodes served after the heal."""
 
     async def one(node: Node) -> None:
         with suppress(HarnessError):  # the run notices by itself when a machine is gone
@@ -36,7 +36,7 @@ async def watch(cluster: Cluster, recorder: Recorder) -> None:
 
 
 async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
-    """Return what grew all the time, with its last rate in bytes per second."""
+    """Return the resources that grew in every period, with their last rates in bytes per second."""
 
     async def measure() -> tuple[float, dict[str, int]]:
         log = sum([await node.size(name) for name in cluster.system.logs])
@@ -57,7 +57,7 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
 
 
 async def _supervise(cluster: Cluster, node: Node) -> None:
-    """Start a server again until it lives. One that has not ended lately is not waited for."""
+    """Restart a crashing server until it stays up for LIVES_S, at most LOOP_ENDS times."""
     for _ in range(LOOP_ENDS):
         if await node.state() == "dead":
             if await broken_disk(node):  # its crashes would be the fault of this machine

@@ -1,4 +1,4 @@
-"""Aims the faults of a run where a cluster does not tell all that they depend on."""
+"""Chooses the targets of faults when the nodes do not report their leader."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FIRST_LINE_S: Final = 5.0
 
 
 class Aim:
-    """Implements nemesis.Fallback. Without a status, it guesses the leader; or else a scenario takes the nodes in turn.
+    """The nemesis.Fallback of a cluster. It guesses the leader, or else targets each node in turn.
 
     Attributes:
         guess: None if the nodes report their status, or if the run has no use for a guess.
@@ -35,11 +35,11 @@ class Aim:
 
     @property
     def is_blind(self) -> bool:
-        """Whether nothing has told the leader so far."""
+        """Whether a guess of the leader is needed, and there is none yet."""
         return self.guess is not None and self._cluster.guessed_leader is None
 
     async def look(self) -> None:
-        """Find the first leader in the logs. Warn if the user's patterns do not."""
+        """Find the initial leader in the logs, and warn if `leader_lines` matches nothing."""
         for _ in range(int(FIRST_LINE_S / POLL_S)):
             if self.guess:
                 await self.guess.read_logs()
@@ -63,7 +63,7 @@ class Aim:
         return [self.guess.follow(changed)]
 
     def leader(self, episode: int) -> str | None:
-        """See Fallback."""
+        """Return the guessed leader. Without a guess, a scenario's episodes target the nodes in turn."""
         if self.guess and episode == 1:
             self.guess.learn()
         if not (self.is_blind and self._scenario):
@@ -75,7 +75,7 @@ class Aim:
         return node
 
     def does_without(self, when: When) -> bool:
-        """See Fallback."""
+        """Return whether a scenario's fault may start although its trigger event was not seen."""
         if self._scenario is None:
             return False
         return self._scenario.facts.optional_line if when.moment == LOG_LINE else self.is_blind

@@ -60,13 +60,13 @@ DEFAULTS: Final = {
     ),
     DATA_RACE: (r"\nWARNING: DATA RACE", r"WARNING: ThreadSanitizer: data race"),
 }
-"""By the kind of the anomaly. Each begins with a literal, which makes the search fast; so a newline stands for `^`."""
+"""The default patterns by anomaly kind. For speed, each begins with a literal, and uses a newline instead of `^`."""
 
 _PRECEDED_BY: Final = {
     r"\] Check failed: ": re.compile(rb"\.(cc|cpp|cxx|c|cu|h|hh|hpp|inc|inl|mm):\d+\)?\Z"),
     r": runtime error: ": re.compile(rb"(?<![\w.+-])(?![\w.+-]*\.go:)[A-Za-z_][\w.+-]*(?<!T\d\d):\d+:\d+\Z"),
 }
-"""Ordinary lines have these words, too. An alarm has a place in the source before them."""
+"""Patterns that count only after a source location, because ordinary log lines also match them."""
 
 SHORTAGE: Final = re.compile(
     "no space left|quota exceeded|read-only file ?system|input/output error|too many open files|"
@@ -74,14 +74,14 @@ SHORTAGE: Final = re.compile(
     "bad_alloc|newosproc|address (already )?in use|E?ADDR_?INUSE",
     re.IGNORECASE,
 )
-"""Errors of the machine. The last ones mean that another socket had the port when the server started."""
+"""Matches errors of the environment, such as a full disk, lack of memory or a port in use."""
 
 _FRAME: Final = re.compile(r"at \S+\(.*\)|\.\.\. \d+ (more|common frames omitted)")
-"""A line of Java's stack traces. Those stand behind the message, and would be all that is told."""
+"""Matches Java stack frames, which would otherwise push the message out of a log's last lines."""
 
 
 class Alarm(NamedTuple):
-    """A message in a log.
+    """A log message that indicates a bug, such as a panic or a failed assertion.
 
     Attributes:
         pattern: the name of the pattern that it matches.
@@ -102,13 +102,13 @@ class Alarm(NamedTuple):
     place: str = ""
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
-        """Return the value of its event. `offset` is where the searched part of the log began."""
+        """Return the alarm as a history value. `offset` is where the searched part of the log began."""
         value = {"log": log, "pattern": self.pattern, "line": self.line, "at": offset + self.at}
         return value | {"unless": [*map(str, self.unless)], "shortage": self.shortage, "place": self.place}
 
 
 class Alarms:
-    """The default patterns, with what a system adds and excuses.
+    """Searches logs with the default patterns, plus the system's `log_patterns` and minus its `log_excuses`.
 
     Raises:
         ContractError: a pattern of the system is not a regular expression, or `stops_by_design` is wrong.
@@ -127,7 +127,7 @@ class Alarms:
             )
 
     def excuses(self, text: str) -> bool:
-        """Return whether the system says that this text is not an alarm."""
+        """Return whether any line of the text matches the system's `log_excuses`."""
         return any(pattern.search(line) for pattern in self._excuses for line in text.splitlines())
 
     def find(self, log: bytes) -> list[Alarm]:
@@ -136,7 +136,7 @@ class Alarms:
         return [found[at]._replace(place=found[at].place or place_of(log, at)) for at in sorted(found)]
 
     def explain(self, end: ServerEnd, time_ns: int) -> End:
-        """Return the end of a server at this time of the run, with all that its output and its system say about it."""
+        """Describe a server's exit: its last log lines, its last alarm, and whether the exit is excused."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
         is_by_design = self._by_design if isinstance(self._by_design, bool) else end.code in self._by_design
@@ -170,8 +170,10 @@ class Alarms:
             )
 
     def _by_own(self, log: bytes) -> Iterator[Alarm]:
+        if not self._own:
+            return
         at = 0
-        for raw in log.splitlines(keepends=True) if self._own else ():
+        for raw in log.splitlines(keepends=True):
             line = raw.decode(errors="replace").rstrip("\r\n")
             if (name := next((name for name, pattern in self._own.items() if pattern.search(line)), None)) is not None:
                 yield Alarm(name, line[:LINE_CHARS_MAX], at, (Effect.FAILS_CALLS,), "", self.excuses(line))
@@ -179,7 +181,7 @@ class Alarms:
 
 
 def last_lines(log: str) -> tuple[str, ...]:
-    """Return the last lines of a log that say something."""
+    """Return the last lines of a log, without blank lines and Java stack frames."""
     lines = (line.strip()[:LINE_CHARS_MAX] for line in log.splitlines())
     return tuple(line for line in lines if any(map(str.isalnum, line)) and not _FRAME.match(line))[-LAST_LINES:]
 
@@ -190,7 +192,7 @@ def _short(message: str) -> str:
 
 
 def shortage(text: str) -> str:
-    """Return the error of the machine that a text names; empty if it names none."""
+    """Return the environment error that a string mentions, such as "no space left", or ""."""
     return found[0] if (found := SHORTAGE.search(text)) else ""
 
 

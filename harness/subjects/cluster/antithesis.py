@@ -50,14 +50,16 @@ class Assertion(msgspec.Struct):
 
     @property
     def is_met(self) -> bool:
-        """Whether the run got as far as the assertion wants: a "sometimes" was true, or any other one was reached."""
+        """Whether the assertion was covered: a "sometimes" was true, or any other type was reached."""
         return self.hit and (self.condition or self.assert_type != "sometimes")
 
     def describe(self) -> str:
-        """Return its message, with its place in the source and its details."""
-        place = f" at {self.location.file}:{self.location.begin_line}" if self.location and self.location.file else ""
+        """Return a failure message with the assertion's source location and details."""
+        location = (
+            f" at {self.location.file}:{self.location.begin_line}" if self.location and self.location.file else ""
+        )
         details = f": {msgspec.json.encode(self.details).decode()}" if self.details else ""
-        return f'"{self.message}" failed{place}{details}'[:LINE_CHARS_MAX]
+        return f'"{self.message}" failed{location}{details}'[:LINE_CHARS_MAX]
 
 
 class _Line(msgspec.Struct):
@@ -73,8 +75,10 @@ def _assertions(outputs: Mapping[int, bytes], searched: Searched) -> Iterator[tu
                 if assertion := _decode(line):
                     yield offset, assertion
             except (ValueError, RecursionError):
-                searched.unreadable += line.endswith(b"\n")
-                searched.cut_off += not line.endswith(b"\n")  # a kill came while it was written
+                if line.endswith(b"\n"):
+                    searched.unreadable += 1
+                else:
+                    searched.cut_off += 1  # a kill came while it was written
             offset += len(line)
 
 
@@ -88,10 +92,7 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
     """Store each node's assertions. Record those that failed, and those that no node has met.
 
     Args:
-        cluster: whose servers.
         earlier: how often each node's server was started before this run.
-        folder: where the output is stored.
-        recorder: gets the events.
     """
     alarms = Alarms(cluster.system)
     seen: list[Assertion] = []
@@ -105,14 +106,16 @@ async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder
         if stored := b"".join(output.rstrip() + b"\n" for output in outputs.values() if output):
             folder.write(f"{files.NODES}/{name}/{ASSERTIONS}", stored[-files.LOG_BYTES :])
         searched = Searched(len(stored))
-        for at, each in _assertions(outputs, searched):
-            if each.has_failed and not alarms.excuses(f"{each.message}\n{each.describe()}"):
-                alarm = Alarm(FAILED_ASSERTION, each.describe(), at, STOPPING, shortage(each.describe()), False)
-                recorder.record(f"{LOG}:{name}", "ok", LOG, name, each.message, alarm.value(ASSERTIONS))
-            seen.append(each)
+        for at, assertion in _assertions(outputs, searched):
+            if assertion.has_failed and not alarms.excuses(f"{assertion.message}\n{assertion.describe()}"):
+                alarm = Alarm(
+                    FAILED_ASSERTION, assertion.describe(), at, STOPPING, shortage(assertion.describe()), False
+                )
+                recorder.record(f"{LOG}:{name}", "ok", LOG, name, assertion.message, alarm.value(ASSERTIONS))
+            seen.append(assertion)
         if failure:
             recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, ASSERTIONS, None, error=failure)
         elif stored:
             recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, ASSERTIONS, msgspec.to_builtins(searched))
-    if unmet := {each.message for each in seen if each.must_hit} - {each.message for each in seen if each.is_met}:
+    if unmet := {item.message for item in seen if item.must_hit} - {item.message for item in seen if item.is_met}:
         recorder.record(LOG, "info", LOG, None, None, sorted(unmet))

@@ -1,4 +1,4 @@
-"""Measures how fast the healthy cluster serves the workload, and fits the load that the user left open to that."""
+"""Measures the healthy cluster's latency, and adapts the load settings that the user did not set."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kingslayer.history.op import Call, EventType
 from kingslayer.options.config import RunConfig
 
 SLOW_S: Final = 0.25
-"""A cluster bears its load if nine of ten operations are faster than this."""
+"""A cluster counts as overloaded if its 90th-percentile latency exceeds this."""
 TIMEOUT_FACTOR: Final = 4
 TIMEOUT_MAX_S: Final = 15.0
 HEADROOM: Final = 0.8
@@ -45,13 +45,13 @@ def latency_s(samples: Sequence[Sample]) -> float:
 
 
 def with_timeout(config: RunConfig, latency_s: float) -> RunConfig:
-    """Return a configuration whose timeout, if it is open, leaves room for this latency."""
+    """Raise the operation timeout to suit this latency, unless the user has set it."""
     needed_s = min(TIMEOUT_MAX_S, round(TIMEOUT_FACTOR * latency_s, 2))
     return replace(config, op_timeout_s=max(config.op_timeout_s, needed_s)) if "op_timeout" in config.adapts else config
 
 
 def with_less_load(config: RunConfig, latency_s: float, throughput: float) -> RunConfig:
-    """Return a configuration whose open rate and clients suit a slow cluster. Each node keeps a client."""
+    """Lower the rate and concurrency for a slow cluster, unless the user has set them. Each node keeps a client."""
     if "concurrency" in config.adapts:  # Little's law: a saturated server's latency grows with its clients
         clients = max(CLIENTS_MIN, config.nodes, int(config.concurrency * SLOW_S / latency_s))
         config = replace(config, concurrency=min(config.concurrency, clients))
@@ -62,15 +62,15 @@ def with_less_load(config: RunConfig, latency_s: float, throughput: float) -> Ru
 
 
 class Meter:
-    """Sees each operation that a client finishes.
+    """Measures the latency and throughput of the clients' operations.
 
     Args:
         untimed: the operations whose duration says nothing about the cluster.
 
     Attributes:
         succeeded_ns: by name, when the latest successful operation began.
-        node: that served the last success.
-        latency_s: as last measured.
+        node: the node that served the last successful operation.
+        latency_s: the last measured 90th percentile.
     """
 
     def __init__(self, untimed: Collection[str], now_ns: Callable[[], int]) -> None:
@@ -81,7 +81,7 @@ class Meter:
         self._since_ns = self._answers = 0
 
     def note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
-        """Take an operation that has just ended."""
+        """Record a finished operation."""
         if outcome == "ok":
             self.succeeded_ns[call.f], self.node = max(began_ns, self.succeeded_ns.get(call.f, 0)), node
         if self._samples is not None:
@@ -90,7 +90,7 @@ class Meter:
                 self._samples.append(Sample(node, (self._now_ns() - began_ns) / 1e9, outcome))
 
     async def fit(self, config: RunConfig, apply: Callable[[RunConfig], None]) -> None:
-        """Measure the clients, and apply a load that suits. One slow window may be a hiccup, so it takes two."""
+        """Measure the latency, and apply a suitable load. The load drops only after two slow windows in a row."""
         await self._measure(WINDOW_S, samples=min(SAMPLES_MIN, config.rate * WINDOW_S / 2 or SAMPLES_MIN))
         if self.latency_s > SLOW_S:
             apply(with_timeout(config, self.latency_s))

@@ -23,15 +23,15 @@ from kingslayer.history.op import CANARY
 from kingslayer.workloads.canaries import Canary
 
 TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
-"""The times to live that a canary asks for, until the server accepts one."""
+"""The TTLs to request for a canary, in order, until the server accepts one."""
 CALL_S: Final = 5.0
 PAUSE_S: Final = 0.1
 STALE_S: Final = 5.0
 """A canary is missing if no node has shown it for this long. Some systems allow stale reads."""
 CONTROL_FACTOR: Final = 1.5
-"""A control lasts this many times as long as the missing canary did, because servers expire locks lazily."""
+"""A fault-free control canary must outlive the missing one by this factor, because servers expire locks lazily."""
 CONTROL_SHARE: Final = 0.9
-"""But it is read back within this share of its own time to live."""
+"""A control canary is read back within this fraction of its TTL."""
 
 
 @dataclass
@@ -74,8 +74,8 @@ class Canaries:
         """Store a new canary, and read the last one back. Return whether that succeeded in time.
 
         Args:
-            node: is asked first.
-            control_of: see Sighting.
+            node: the node to ask first.
+            control_of: the key of the missing canary, if this read is its fault-free control.
         """
         if self._missing and not self._kind.ttl_s:
             return True
@@ -103,7 +103,10 @@ class Canaries:
             await self.renew(patience_s, control_of=key)
 
     async def _visit(self, node: str, control_of: str) -> bool:
-        """The new canary comes first: it shows that this node grants locks, so that a refusal means "held"."""
+        """Store a new canary, then check the old one.
+
+        The first step shows that this node grants free locks, so a refusal in the second means "held".
+        """
         async with self._client(node) as facet:
             new = await self._store(facet)
             if old := self._current:
@@ -140,7 +143,7 @@ class Canaries:
         return await ask(self._kind.ttl_s)
 
     async def _read_back(self, node: str, facet: Facet, old: _Stored) -> Seen | None:
-        """Return what has become of a canary; None if other nodes must be asked first."""
+        """Return a canary's state, such as "found" or "missing"; None if other nodes must be asked first."""
         was_touched, old.is_touched = old.is_touched, self._kind.is_taken
         try:
             if await self._is_there(node, facet, old.key):
@@ -158,7 +161,10 @@ class Canaries:
         return "missing"
 
     async def _is_there(self, node: str, facet: Facet, key: str) -> bool:
-        """A lock must be refused to a second client, too: a quota or a rate limit may have caused the first refusal."""
+        """Return whether a canary still exists.
+
+        A refused lock is confirmed by a second client, to rule out a quota or a rate limit.
+        """
         is_there = await limited(CALL_S, self._kind.is_there, facet, key, self._kind.ttl_s)
         if not (is_there and self._kind.is_taken):
             return is_there

@@ -1,4 +1,4 @@
-"""Checks what the facets of a user's System return. A wrong type must not look like a broken promise of the system.
+"""Type-checks the results of a user's facets, so that a client bug is not reported as an anomaly.
 
 The types of client libraries become plain ones here, and the address in a NotLeader becomes the name of a node.
 """
@@ -29,9 +29,8 @@ class CheckedFacet:
     """A facet whose methods raise a ContractError if they return something that its protocol does not allow.
 
     Args:
-        name: of the facet, such as "lock" or "lock=recipe".
+        name: such as "lock" or "lock=recipe".
         facet: the user's object.
-        nodes: of the cluster.
         has_cas, features: see SystemInfo.
 
     Raises:
@@ -52,24 +51,24 @@ class CheckedFacet:
 
 
 class DescribedClient:
-    """A workload's client of a described system, where an impossible value is an unknown outcome.
+    """Wraps the client of a described system, and records impossible values as unknown outcomes.
 
-    A System in Python must tell an error from a value. A description passes on whatever stands in the answer.
+    A description extracts whatever the response contains, so it may mistake an error message for a value.
     """
 
     def __init__(self, client: Client) -> None:
         self._client = client
 
     async def open(self) -> None:
-        """See Client."""
+        """Open the wrapped client."""
         await self._client.open()
 
     async def close(self) -> None:
-        """See Client."""
+        """Close the wrapped client."""
         await self._client.close()
 
     async def invoke(self, call: Call) -> Any:
-        """See Client."""
+        """Perform a call, and turn ImpossibleValue into an unknown outcome."""
         try:
             return await self._client.invoke(call)
         except ImpossibleValue as error:
@@ -79,7 +78,7 @@ class DescribedClient:
 def checked(
     name: str, facet: Facet, nodes: Collection[Node] = (), *, has_cas: bool = True, features: Features = FULL
 ) -> Facet:
-    """Return a facet as a CheckedFacet; itself if kingslayer knows no protocol of this name."""
+    """Wrap a facet in a CheckedFacet, unless it is of an unknown kind."""
     if name.partition("=")[0] not in PROTOCOLS:
         return facet
     return CheckedFacet(name, facet, nodes, has_cas=has_cas, features=features)
@@ -87,7 +86,7 @@ def checked(
 
 @cache
 def rule(kind: str, method: str) -> str:
-    """Return what the protocol of a facet says that a method does, without its arguments and errors."""
+    """Return a method's contract for error hints: the first paragraph of its docstring in the protocol."""
     text = (functions_of(kind).get(method) or getattr(Facet, method)).__doc__ or ""
     return " ".join(text.partition("\n\n")[0].split())
 
@@ -101,7 +100,7 @@ def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Se
 
 @cache
 def _returns(kind: str) -> Mapping[str, Any]:
-    """Return the methods of a facet with what they return; Any for those that return any JSON or nothing."""
+    """Return the result type of each method of a facet. Methods that return None map to Any."""
     found = {}
     for name, method in functions_of(kind).items():
         returned = typing.get_type_hints(method)["return"]

@@ -57,7 +57,7 @@ from kingslayer.options.config import RunConfig
 
 READY_POLL_S: Final = 0.05
 FIRST_ANSWER_S: Final = 5.0
-"""How long a node that was just booted may answer a question with exceptions."""
+"""How long `ready` and `status` may keep raising exceptions just after a boot."""
 
 IP_CHARS: Final = len("127.100.100.100")
 NOT_READY: Final = "ready() returned False"
@@ -65,19 +65,18 @@ ROLES: Final = ("leader", "follower", "candidate", "learner")
 
 
 class Cluster:
-    """The nodes of a run with their system, for the runner, the faults and the clients.
+    """A run's nodes and the system on them, as the runner, the nemesis and the clients use them.
 
     Args:
         backend: where the nodes run; `enter` was called.
         system: what runs on them; `install` was called.
-        names: of the nodes.
 
     Attributes:
         info: what the system states about itself.
         services: the machines of the services that the nodes share, by name. They are not among `nodes`.
         outage: says which service has ended by itself since the boot, if one has. Servers may then stop, too.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
-        guessed_leader: of nodes without a status; see leader_guess.py.
+        guessed_leader: the presumed leader, if nodes report no status; see leader_guess.py.
         mistakes: the answers of `why_silent` that come from a mistake in the system's `ready`.
     """
 
@@ -101,7 +100,7 @@ class Cluster:
 
     @property
     def machines(self) -> Mapping[str, Node]:
-        """The nodes, and then the services."""
+        """All machines by name: first the nodes, then the services."""
         return {**self.nodes, **self.services}
 
     async def up(self, paths: Sequence[Path], parts: Collection[str] = ()) -> None:
@@ -119,8 +118,8 @@ class Cluster:
             with booting():
                 nodes = await self.backend.up([*self.names, *shared], paths, parts)
                 self.services = {node.name: node for node in nodes if node.name in shared}
-                for node in (each for each in nodes if shared and isinstance(each, RemoteNode)):
-                    await node.forget_peers([each.ip for each in self.services.values()])
+                for node in (machine for machine in nodes if shared and isinstance(machine, RemoteNode)):
+                    await node.forget_peers([service.ip for service in self.services.values()])
         except BaseException:
             await self.backend.down()
             raise
@@ -134,8 +133,8 @@ class Cluster:
         cluster's initial membership data. Such a cluster does not start again, and cannot show which writes it loses.
 
         Args:
-            replaces_nodes: whether faults will do that. See PreparesReplacement.
-            facets: that the run uses. See ProbesFacets.
+            replaces_nodes: whether the run's faults will replace nodes; see PreparesReplacement.
+            facets: the facets that the run uses; see ProbesFacets.
 
         Raises:
             ClusterError: the system does not serve in time.
@@ -164,10 +163,10 @@ class Cluster:
             await asyncio.gather(*(node.run(["sync", "-f", node.folder]) for node in self.nodes.values()))
 
     async def check_programs(self) -> None:
-        """Check that no simulated program has made a call that is refused.
+        """Check that no simulated server has made a call that the simulator forbids.
 
         Raises:
-            ContractError: one has.
+            ContractError: a server made such a call.
         """
         for node in self.nodes.values():
             with suppress(TimeoutError, ClusterError):
@@ -218,9 +217,7 @@ class Cluster:
         """Return an unopened facet of a node.
 
         Args:
-            name: of the facet, such as "lock" or "lock=recipe".
-            node: to which it connects.
-            options: of the run.
+            name: such as "lock" or "lock=recipe".
 
         Raises:
             UsageError: the system has no such facet.
@@ -291,12 +288,12 @@ class Cluster:
             status = as_type(msgspec.structs.replace(status, role=word(status.role, ROLES)), NodeStatus)
             if fits(status, NodeStatus) and (leader := node_named(status.leader, self.nodes.values())):
                 status = msgspec.structs.replace(status, leader=leader)
-        if wrong := self._wrong(status):
+        if wrong := self._status_mistake(status):
             raise ContractError(f"{type(self.system).__name__}.status returned {status!r}", wrong)
         return status
 
-    def _wrong(self, status: object) -> str:
-        """Return what a status must be like; "" if it is like that."""
+    def _status_mistake(self, status: object) -> str:
+        """Return a hint that says what is wrong with a status, or "" if it is valid."""
         if not isinstance(status, NodeStatus):
             return "return a kingslayer.NodeStatus"
         if status.role not in ROLES:
@@ -309,15 +306,14 @@ class Cluster:
 
     @property
     def has_digest(self) -> bool:
-        """Whether nodes can sum up their data."""
+        """Whether nodes can report a checksum of their data."""
         return isinstance(self.system, HasDigest)
 
     async def digest(self, name: str, at: object = None) -> NodeDigest:
         """Return a checksum of a node's data.
 
         Args:
-            name: of the node.
-            at: the state to sum up; None is the newest.
+            at: the revision to checksum; None for the latest.
 
         Raises:
             ContractError: the answer is not a NodeDigest, or its `at` does not tell two states apart.
@@ -325,22 +321,22 @@ class Cluster:
         """
         assert isinstance(self.system, HasDigest)
         digest = await limited(LIMITS_S["digest"], self.system.digest, self.nodes[name], at)
-        told = f"{type(self.system).__name__}.digest returned {digest!r}"
+        what = f"{type(self.system).__name__}.digest returned {digest!r}"
         if not isinstance(digest, NodeDigest):
-            raise ContractError(told, "return a kingslayer.NodeDigest")
+            raise ContractError(what, "return a kingslayer.NodeDigest")
         digest = NodeDigest(at=identifier(digest.at), digest=str(identifier(digest.digest)))
         first = self._first_digests.get(name)
         if first is not None and digest.at == first.at and digest.digest != first.digest:
             hint = "`at` must change with the data, as a revision does, or else correct replicas would seem to differ"
             raise ContractError(
-                f"{told}, but earlier it returned {first!r}: two different digests for the same `at`", hint
+                f"{what}, but earlier it returned {first!r}: two different digests for the same `at`", hint
             )
         return digest
 
     async def _try_answers(self, name: str) -> None:
-        """Ask a new node whether it is ready, and what else it can tell, so that a mistake there ends the run early.
+        """Call `ready`, `status` and `digest` on a new node, so that bugs in them end the run early.
 
-        Later no exception of these methods is a mistake: it may mean that the node does not answer.
+        Once faults begin, an exception from these methods may only mean that the node is down.
         """
         await self._first_answer("ready", lambda: limited(LIMITS_S["ready"], self.system.ready, self.nodes[name]))
         if self.has_status:
@@ -380,7 +376,7 @@ class Cluster:
         return leader_in(await asyncio.gather(*map(self.status, self.names), return_exceptions=True))
 
     async def why_silent(self, name: str) -> str:
-        """Look once whether a node serves. Return why it does not; empty if it does.
+        """Check a node's readiness once. Return the reason for a failure, or "" if it serves.
 
         Where only the leader is ready, a follower serves if its server runs and there is one leader.
         """

@@ -1,4 +1,4 @@
-"""From what a user gave, by flags, a night's file or pytest, to the configuration of a run."""
+"""Builds a RunConfig from command-line flags, a night's file or pytest options."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from kingslayer.options.option import read_values
 
 FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
-"""Shorter faults, with the quiet after them, hardly disturb a cluster."""
+"""The shortest default interval between faults. Shorter faults hardly disturb a cluster."""
 EXACT: Final = {"nodes": 3, "rate": 100.0}
 """The defaults of an exact run. Its nodes and clients share one slow CPU."""
 
@@ -76,12 +76,12 @@ def resized(config: RunConfig, scenario: Scenario) -> RunConfig:
 
 
 def left_open(given: Container[str]) -> tuple[str, ...]:
-    """Return the options that a run may fit to its cluster, if the user has given those with these keys."""
+    """Return the load options that the user did not set, which the run may therefore adapt."""
     return tuple(key for key in ADAPTABLE if key not in given)
 
 
 def in_turn_s(config: RunConfig) -> float:
-    """Return the workload's interval of faults; or a shorter one, so that each family has its turn if there is time."""
+    """Return the default fault interval, shortened if needed so that every fault family gets a turn."""
     faults = max(FAULTS_MIN, min(len(expand(config.nemesis)), int(config.time_limit_s / FAULT_S_MIN)))
     suited_s = max(
         (FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis), default=math.inf

@@ -17,14 +17,14 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 BLOCK_BYTES: Final = 16 << 10
-"""A file counts as at least so large. That limits the number of files, each of which takes a request."""
+"""The minimum size charged for a file. This bounds the number of files, each of which costs a request."""
 NAMED_MAX: Final = 3
 
 
 async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None]) -> None:
     """Store the files of each node, and warn about those that are left out.
 
-    A server is paused while its files are read, so that they are as after a kill.
+    A server is paused while its files are read, so that the copy is crash-consistent.
     """
     for name, node in cluster.nodes.items():
         archive = f"{files.DATA}/{name}.tar.gz"
@@ -46,7 +46,7 @@ async def keep(cluster: Cluster, folder: RunFolder, warn: Callable[[str], None])
 
 
 def _chosen(found: Sequence[DataFile], logs: Collection[str]) -> tuple[list[DataFile], list[DataFile]]:
-    """Return the smallest files that fit into DATA_BYTES, and the others. The run has the logs already."""
+    """Split the data files into those to keep and those to omit. The smallest are kept, up to DATA_BYTES."""
     data = (file for file in found if file.path not in logs and not fnmatch(file.path, assertions_file("*")))
     kept: list[DataFile] = []
     left_out: list[DataFile] = []

@@ -1,4 +1,4 @@
-"""Finds the features of a run's facet: those that the system states, and whether a hold ends with its connection."""
+"""Determines a facet's features: the declared ones, and by a test whether a disconnect releases locks."""
 
 from __future__ import annotations
 

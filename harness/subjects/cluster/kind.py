@@ -1,4 +1,4 @@
-"""A cluster as one of many runs."""
+"""Tells batches how to validate and launch cluster runs."""
 
 from __future__ import annotations
 

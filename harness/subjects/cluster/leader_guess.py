@@ -19,7 +19,7 @@ BY_LOG: Final = "log"
 BY_ANSWERS: Final = "answers"
 
 Listener = Callable[[str, str], None]
-"""Gets a new leader, and BY_LOG or BY_ANSWERS."""
+"""A callback that receives the new leader and the source of the guess: BY_LOG or BY_ANSWERS."""
 
 
 class LeaderGuess:
@@ -42,8 +42,10 @@ class LeaderGuess:
             await self.read_logs()
 
     async def read_logs(self) -> None:
-        """Take the new lines of the logs, unless the answers already tell the leader."""
-        for line in () if self._leader_only else await self._logs.read():
+        """Update the guess from new log lines, unless responses to clients already identify the leader."""
+        if self._leader_only:
+            return
+        for line in await self._logs.read():
             is_news = (line.leader, line.term) != (self._cluster.guessed_leader, self._term)
             if is_news and (line.term >= self._term or line.leader == line.node):  # a server may forget its term
                 self._term = line.term
@@ -73,7 +75,7 @@ class LeaderGuess:
             return
         for f, answers in self._serves.items():
             serving = [node for node, serves in answers.items() if serves]
-            if len(serving) == 1 < len(answers):
+            if len(serving) == 1 and len(answers) > 1:
                 self._leader_only.add(f)
                 self._cluster.guessed_leader = serving[0]
 

@@ -14,7 +14,7 @@ from kingslayer.nemesis.schedule.log_tail import LogTail
 
 
 class LoggedLeaders:
-    """Follows these logs of all nodes. Without `patterns`, it knows the lines of the common Raft libraries."""
+    """Tails the nodes' logs for leader elections. The default patterns match the common Raft libraries."""
 
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str], patterns: Sequence[str] = ()) -> None:
         try:
@@ -29,7 +29,7 @@ class LoggedLeaders:
         ]
 
     async def read(self) -> list[Elected]:
-        """Return the new lines by term, with the names of nodes. A line whose leader is no known node is left out.
+        """Return the newly logged elections, sorted by term. Those with an unknown leader are skipped.
 
         Raises:
             ContractError: a pattern has matched a term that is not a number.
@@ -42,7 +42,7 @@ class LoggedLeaders:
         return [(name, text) for (name, _, _), text in zip(self._logs, texts, strict=True)]
 
     def leaders_in(self, texts: Sequence[tuple[str, str]]) -> list[Elected]:
-        """Do what `read` does, with the result of `new_text`."""
+        """Parse the result of `new_text` into elections, sorted by term."""
         found = []
         for (name, _, lines), (_, text) in zip(self._logs, texts, strict=True):
             try:

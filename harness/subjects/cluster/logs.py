@@ -21,7 +21,7 @@ from kingslayer.history.op import LOG, SEARCHED
 
 CHUNK_BYTES: Final = 4 << 20
 OVERLAP_BYTES: Final = 64 << 10
-"""Each chunk is searched with this much of its neighbours, so that no message is cut in two."""
+"""The overlap between chunks, so that no message is cut in two."""
 LINES_MAX: Final = 20
 """This many alarms of one kind are recorded from each section of a log."""
 EXCERPT_BYTES: Final = 16 << 10
@@ -39,7 +39,7 @@ async def fetch_logs(
     Args:
         recorder: None if there is no history.
         warn: is told about a log that cannot be read.
-        sizes: that logs, named "node/log", had when faults began or ended. They divide a log into sections. A fault
+        sizes: ("node/log", size) pairs from each start and end of a fault. They divide a log into sections. A fault
             excuses a whole section, so a flood of alarms in one must not crowd out an alarm in another.
 
     Raises:
@@ -64,7 +64,7 @@ async def fetch_logs(
                 if recorder is not None and name in cluster.nodes:
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
                 continue
-            for alarm in (each._replace(shortage=cluster.outage or each.shortage) for each in found):
+            for alarm in (alarm._replace(shortage=cluster.outage or alarm.shortage) for alarm in found):
                 recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, alarm.value(log))
             recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(size)))
 

@@ -1,6 +1,6 @@
-"""What a run asks its nodes when the clients are done: their condition, their data, and how servers ended.
+"""Inspects the nodes after the workload: leftover faults, data checksums and server exits.
 
-The answers are events of the history. Checkers and judge decide on them.
+The results are recorded in the history, where the checkers judge them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from kingslayer.nemesis.points import summed
 from kingslayer.options.config import Schedule
 
 CONDITION_S: Final = 3.0
-"""How long a node may differ from its condition before the faults: a restarted server still sets its own limits."""
+"""How long a node may take to return to its pre-fault condition, as a restarted server sets its limits."""
 CONDITION_POLL_S: Final = 0.05
 DIFFERENCES_MAX: Final = 6
 LAST_LINE_BYTES: Final = 300
@@ -42,7 +42,7 @@ ROUNDS: Final = 3
 ROUND_S: Final = 0.5
 """Nodes are asked for digests up to ROUNDS times, ROUND_S apart, until all agree: a follower may lag behind."""
 CATCH_UP_S: Final = 10.0
-"""They are asked for this long while one that serves has not reached the state of the others."""
+"""How long to keep polling digests while a healthy node lags behind the others."""
 
 SPARED_MAX: Final = 3
 SERVICE_POLL_S: Final = 0.5
@@ -82,7 +82,7 @@ async def _compare(node: Node, before: Condition, recorder: Recorder) -> None:
 
 
 def differences(before: Condition, after: Condition) -> list[str]:
-    """Return in words how two conditions of a node differ, in the parts that both have."""
+    """Describe the differences between two conditions of a node, in the parts that both have."""
     found = []
     for part in before.keys() & after.keys():
         had, has = Counter(before[part]), Counter(after[part])
@@ -130,18 +130,18 @@ async def _digest(cluster: Cluster, name: str, at: object, recorder: Recorder) -
 
 
 async def warn_of_unseen_sites(cluster: Cluster, schedule: Schedule, warn: Callable[[str], None]) -> None:
-    """Name each pattern of crash points that fits no call of the boot. This only warns: a rare site may come later."""
+    """Warn about each failpoint pattern that has matched nothing during the boot."""
     steps = (step for step in schedule.steps if "file_points" in family(step.kind).uses)
     if patterns := sorted({step.params.get("pattern", "") for step in steps} - {""}):
         sites = summed([await node.file_points.sites() for node in cluster.nodes.values()])
-        for pattern in (each for each in patterns if not any(re.search(each, site) for site in sites)):
+        for pattern in (regex for regex in patterns if not any(re.search(regex, site) for site in sites)):
             warn(
                 f"no failpoint matches {pattern!r} so far; the servers have reached these: {', '.join(sites) or 'none'}"
             )
 
 
 async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
-    """Store the sites that the servers were seen to visit, if they were watched for faults at points."""
+    """Store the visit and hit counts of each failpoint, if the run traced them."""
     parts = [part for part in ("file_points", "function_points") if part in cluster.parts]
     with suppress(HarnessError):  # record_ends records that a machine is gone
         if found := [await getattr(node, part).sites() for node in cluster.nodes.values() for part in parts]:
@@ -150,7 +150,7 @@ async def store_sites(cluster: Cluster, folder: RunFolder) -> None:
 
 
 async def tell_of_spared_sites(cluster: Cluster, tell: Callable[[str], None]) -> None:
-    """Name the calls at which no crash point has struck, about which a valid run says nothing."""
+    """Report the file failpoints that no fault hit, and that the run therefore did not test."""
     if "file_points" not in cluster.parts:
         return
     with suppress(HarnessError):
@@ -209,7 +209,7 @@ async def watch_service(cluster: Cluster, name: str) -> None:
 
 
 async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
-    """Tell of each server that has ended by itself, with the last line of its first log."""
+    """Warn about each server that exited by itself, and quote its last log line."""
     for node in cluster.nodes.values():
         try:
             if ends := await node.ends():

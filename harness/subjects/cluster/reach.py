@@ -14,9 +14,9 @@ LISTENING: Final = ("ss", "--listening", "--tcp", "--numeric", "--no-header")
 
 
 async def unreachable(nodes: Iterable[Node]) -> list[str]:
-    """Return address and port of each server that serves on its node, but not for this machine."""
+    """Return "ip:port" for each port that is listening on a node but unreachable from this machine."""
     found = await asyncio.gather(*(_unreachable(node) for node in nodes))
-    return [place for places in found for place in places]
+    return [address for addresses in found for address in addresses]
 
 
 async def _unreachable(node: Node) -> list[str]:
@@ -24,9 +24,9 @@ async def _unreachable(node: Node) -> list[str]:
         _, output = await node.run(LISTENING)
     except HarnessError:  # then this is not what explains it
         return []
-    places = [(node.ip, port) for port in ports(output, node.ip)]
-    answers = await asyncio.gather(*(_connects(*place) for place in places))
-    return [f"{ip}:{port}" for (ip, port), answers in zip(places, answers, strict=True) if not answers]
+    addresses = [(node.ip, port) for port in ports(output, node.ip)]
+    answers = await asyncio.gather(*(_connects(*address) for address in addresses))
+    return [f"{ip}:{port}" for (ip, port), answers in zip(addresses, answers, strict=True) if not answers]
 
 
 async def _connects(ip: str, port: int) -> bool:

@@ -87,12 +87,11 @@ def node_count(name: str) -> int | None:
 
 
 def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:
-    """Return a new object of a system's class.
+    """Instantiate a system by name.
 
     Args:
         name: as for `find_system`.
         version: "" for the default.
-        options: of the run.
 
     Raises:
         UsageError: there is no such system, version or option.
@@ -118,7 +117,7 @@ def is_simulated(config: RunConfig) -> bool:
 
 
 def system_of(config: RunConfig) -> Any:
-    """Return a new object of a run's system, with its seed, its options, and the user's build if there is one.
+    """Instantiate a run's system with its seed, its options, and the user's build if there is one.
 
     Raises:
         UsageError: as `make_system`; or the system would ignore the build.
@@ -140,7 +139,7 @@ def system_of(config: RunConfig) -> Any:
 
 
 def obtainable(system: Any) -> Any:
-    """Return the system to test in place of this one; see ServerSystem.obtainable. A user's class stays as it is."""
+    """Return the system, or a fallback version if a built-in system's default cannot be downloaded."""
     return system.obtainable() if not is_users(system) and isinstance(system, _load(_SHIPPED)) else system
 
 
@@ -150,7 +149,7 @@ def missing_client(system: Any) -> UsageError | None:
 
 
 def version_for_batch(config: RunConfig) -> str:
-    """Return the one version that all runs of a hunt or a night test. It downloads a default, to see that it can."""
+    """Return the version that all runs of a batch test. This downloads the default, to learn if it is available."""
     system = system_of(config)
     with suppress(ClusterError):  # the runs report it, or happen on machines that can download
         if not (is_users(system) or missing_client(system) or is_simulated(config)):

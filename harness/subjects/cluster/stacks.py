@@ -1,4 +1,4 @@
-"""Finds the place of an alarm: the innermost function of its stack trace that belongs to the server. Pure functions."""
+"""Finds the function that raised an alarm: the innermost stack frame in the server's own code."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import re
 from typing import Final
 
 TRACE_BYTES: Final = 8192
-"""A trace is looked for in this much of the log before and after an alarm."""
+"""How many bytes after an alarm are searched for its stack trace."""
 GAP_LINES: Final = 6
-"""A trace that begins later belongs to another message."""
+"""The maximum number of lines between an alarm and its stack trace."""
 
 _FRAME: Final = re.compile(
     r"""^\ {0,2}(?P<go>[\w./-]+\.[\w.()*\[\]-]+)\(.*\)\n\s+\S+\.go:\d+
@@ -25,9 +25,9 @@ _MESSENGER: Final = re.compile(
 
 
 def place_of(log: bytes, at: int) -> str:
-    """Return the place of the alarm whose first line begins at an offset; empty if there is no trace.
+    """Return the function that raised the alarm at offset `at`, or "" if there is no stack trace.
 
-    It has no number of a line, so it is the same in another build.
+    The result has no line number, so it is stable across builds.
     """
     after = log[at : at + TRACE_BYTES].decode(errors="replace")
     frames = list(_FRAME.finditer(after))

@@ -85,7 +85,7 @@ class StandingCluster:
         """Start the system without data, and wait until it serves.
 
         Args:
-            options: of the system, such as `bug="stale-reads"` for the system memory.
+            options: system options, such as `bug="stale-reads"` for the system memory.
 
         Raises:
             UsageError: an option is wrong.
@@ -132,7 +132,7 @@ class StandingCluster:
         """Start the system without data and run a workload on it.
 
         Args:
-            config: of the run. Its system and backend must be those of this cluster.
+            config: must name the system and the backend of this cluster.
             erases: stop the servers and erase their data afterwards, so that the machines are idle.
 
         Raises:
@@ -166,7 +166,7 @@ class StandingCluster:
             self.wait(self._equip(names, self._parts, Stop()))
 
     def _parts_for(self, families: Sequence[str]) -> frozenset[str]:
-        """Return the parts that the nodes get for these faults. Further parts would slow the servers.
+        """Return the node instrumentation that these faults need. Any more would slow the servers.
 
         Raises:
             UsageError: a fault needs the files of another version.

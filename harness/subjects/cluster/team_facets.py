@@ -1,10 +1,10 @@
-"""The library for teams as facets of any system, so that the workloads test it: `--facet lock=team`.
+"""Exposes the team library as facets of any system, so that workloads can test it: `--facet lock=team`.
 
 Each object uses one node, and nothing is renewed in the background. After an unknown outcome, the library looks what
 happened. So a call here can send several requests, but it has one effect at most.
 
 The workloads test what the library promises, which is more than the service's leases do: a holder keeps what it has
-until it says goodbye or its belief has ended, even if the service ends its lease early. So a facet says that something
+until it releases it or its own timer expires, even if the service ends its lease early. So a facet says that something
 has ended only when the library would let another agent have it.
 """
 
@@ -42,7 +42,7 @@ FacetFactory = Callable[[Any, Mapping[str, Any]], Facet]
 
 
 class _TeamFacet:
-    """The base: the library on the facets of one node.
+    """The base class of facets that run the team library against one node.
 
     Attributes:
         needs: the facets of the system that it uses.
@@ -54,18 +54,18 @@ class _TeamFacet:
         self._calls = {name: Calls([partial(facets[name], node, options)], node.name) for name in self.needs}
 
     async def open(self) -> None:
-        """Connect. The library connects when it needs to, so this asks for something."""
+        """Force the library's lazy connections open with a dummy read."""
         for name in ("register", "leases"):
             await self._calls[name].once("read", "team/nothing")
 
     async def close(self) -> None:
-        """Disconnect."""
+        """Close the library's connections."""
         for calls in self._calls.values():
             await calls.close()
 
 
 class TeamLock(_TeamFacet):
-    """Locks are holds of files. They have no fencing tokens."""
+    """The lock facet, implemented with file holds. It has no fencing tokens."""
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -73,7 +73,7 @@ class TeamLock(_TeamFacet):
         self._keys: dict[Any, LeasedKey] = {}
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
-        """Wait until nobody holds the file."""
+        """Wait until the file is free, and acquire it."""
         while True:
             if (grant := await self._take(key, ttl_s)) is not None:
                 return grant
@@ -90,17 +90,17 @@ class TeamLock(_TeamFacet):
         return await _renewed(self._keys[grant.id])
 
     async def release(self, grant: Grant) -> bool:
-        """Say goodbye."""
+        """Release the hold on the file."""
         key = self._keys[grant.id]
         return await _ended(key, self._holds.release(key))
 
     async def is_held(self, grant: Grant) -> bool:
         """Ask whether the hold keeps others out."""
-        with _honest():
+        with _as_op_errors():
             return grant.id in await self._holds.standing()
 
     async def _take(self, file: str, ttl_s: float) -> Grant | None:
-        with _honest():
+        with _as_op_errors():
             key = await self._holds.take([file], ttl_s)
         if not isinstance(key, LeasedKey):
             return None
@@ -109,7 +109,7 @@ class TeamLock(_TeamFacet):
 
 
 class TeamElection(_TeamFacet):
-    """Elections. The term is the epoch."""
+    """The election facet, with the library's epoch as the term."""
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -117,9 +117,9 @@ class TeamElection(_TeamFacet):
         self._won: Won[LeasedKey] = Won()
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
-        """Wait until nobody leads, and lead."""
+        """Wait until there is no leader, and take the leadership."""
         while True:
-            with _honest():
+            with _as_op_errors():
                 state = await self._elections.look(election)
                 is_free = await self._elections.is_free(state)
                 if is_free and (won := await self._elections.take(election, candidate, ttl_s, state.epoch)):
@@ -132,26 +132,26 @@ class TeamElection(_TeamFacet):
         return await _renewed(self._won[election, leadership.term])
 
     async def resign(self, election: str, leadership: Leadership) -> bool:
-        """Say goodbye."""
+        """Give up the leadership."""
         key = self._won[election, leadership.term]
         return await _ended(key, self._elections.resign(election, key))
 
     async def leader(self, election: str) -> Leadership | None:
-        """Return who may believe that it leads."""
-        with _honest():
+        """Return the current leader, including one whose lease has ended but who may not know that yet."""
+        with _as_op_errors():
             state = await self._elections.look(election)
             if state.agent is None and not await self._elections.is_free(state):
                 state = await self._elections.stored(election)
         return None if state.agent is None else Leadership(state.agent, state.epoch)
 
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
-        """Yield who leads now, and every change that a later look shows."""
+        """Yield the current leader, and then each change that polling detects."""
         async for event in changes_of_leader(partial(self.leader, election), POLL_S):
             yield event
 
 
 class TeamTasks(_TeamFacet):
-    """Tasks are cards. Each claim has a key that nobody renews, as if its agent had fallen silent at once."""
+    """The tasks facet, implemented with the library's task cards. Claims are never renewed, so they time out."""
 
     needs = ("register", "leases", "keyspace")
 
@@ -163,41 +163,41 @@ class TeamTasks(_TeamFacet):
         self._board = Board("", self._cards, Records(self._calls["register"], PROJECT))
 
     async def submit(self, task: Task) -> None:
-        """Add a task. The payload tells this request from another one with the same id."""
+        """Add a task. A random nonce in its payload distinguishes it from another submit with the same id."""
         card = cards.Card(
             task.id, 0, "ready", type=task.type, needs=tuple(task.capabilities), priority=task.priority,
             lease_s=task.timeout_s, deadline_s=None if task.deadline_s is None else _now_s() + task.deadline_s,
             tries=task.retries_max + 1, pause_s=0, preferred=tuple(task.preferred), excluded=tuple(task.excluded),
             affinity=task.affinity or "",
         )  # fmt: skip
-        with _honest():
+        with _as_op_errors():
             await self._board.add(card, [task.payload, secrets.token_hex(8)])
 
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
-        """Claim a task."""
+        """Claim the named task, or else the next one that suits the worker."""
 
         async def abilities(_: object) -> Sequence[str]:
             return capabilities
 
         claimer = Claimer(worker, self._cards, self._keys)
-        with _honest():
+        with _as_op_errors():
             found = await (claimer.next(abilities) if task is None else claimer.named(task, abilities))
         if not isinstance(found, ClaimedTask):
             raise Definite("no task to claim", observed=None)
         return Claim(found.id, worker, found.epoch)
 
     async def complete(self, claim: Claim, result: Any) -> None:
-        """Report the result."""
+        """Complete a claimed task, and store its result."""
         event = cards.Event("completed", claim.worker, _now_s())
         await self._change(claim, lambda card: card.ended(event), {f"task/{claim.task}/result": result})
 
     async def fail(self, claim: Claim, error: str) -> None:
-        """Report a failure."""
+        """End a claim with an error."""
         await self._change(claim, lambda card: card.ended(cards.Event("failed", claim.worker, _now_s(), error)))
 
     async def status(self, task: str) -> TaskStatus | None:
-        """Return the status."""
-        with _honest():
+        """Return a task's status; None if there is no such task."""
+        with _as_op_errors():
             try:
                 card, _, result, _ = await self._cards.whole(task)
             except NoTaskError:
@@ -214,7 +214,7 @@ class TeamTasks(_TeamFacet):
         return await self._pass(claim, worker, capabilities)
 
     async def _pass(self, claim: Claim, worker: str, capabilities: Sequence[str] | None) -> Claim:
-        with _honest():
+        with _as_op_errors():
             card = await self._cards.card(claim.task)
             if refusal := Ticket.of(card).refusal(worker, card.needs if capabilities is None else capabilities):
                 raise Definite(refusal)
@@ -230,7 +230,7 @@ class TeamTasks(_TeamFacet):
                 raise cards.LostError("the claim has ended")
             return change(card)
 
-        with _honest():
+        with _as_op_errors():
             return await self._cards.change(claim.task, changed, more)
 
 
@@ -242,9 +242,9 @@ async def _renewed(key: LeasedKey) -> bool:
     )  # others still wait, so the service has not said that it has ended
 
 
-async def _ended(key: LeasedKey, goodbye: Awaitable[bool]) -> bool:
+async def _ended(key: LeasedKey, release: Awaitable[bool]) -> bool:
     was_held = key.is_held()
-    if not (await goodbye and was_held):
+    if not (await release and was_held):
         raise Indefinite("the lease may have expired before it was released")
     return True
 
@@ -255,8 +255,8 @@ def _now_s() -> float:
 
 
 @contextmanager
-def _honest() -> Iterator[None]:
-    """Let a service that does not answer be an unknown outcome, and a refusal of the library a failure."""
+def _as_op_errors() -> Iterator[None]:
+    """Translate the library's errors: an unreachable service into Indefinite, and a refusal into Definite."""
     try:
         yield
     except UnreachableError as error:
@@ -273,12 +273,11 @@ KINDS: Final[Mapping[str, type[_TeamFacet]]] = {
 
 
 def facet_factory(facets: Mapping[str, FacetFactory], name: str) -> FacetFactory | None:
-    """Return what makes a facet of a system, or the library's facet on top of that system; None if there is neither.
+    """Return the factory of a system's facet, or of a team facet on top of it; None if there is neither.
 
     Release 0.1 ran "tasks=team" on the facet "tasks". A system that lacks what the library needs gets that facet.
 
     Args:
-        facets: of the system.
         name: such as "lock" or "lock=team".
     """
     if name in KINDS and all(needed in facets for needed in KINDS[name].needs):

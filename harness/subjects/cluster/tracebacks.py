@@ -1,4 +1,4 @@
-"""Finds the tracebacks of Python that show a bug: a failed assertion, or a thread or task that died of a mistake."""
+"""Finds Python tracebacks that indicate a bug: failed assertions, and uncaught errors in threads or tasks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MEMBER: Final = re.compile(rb"^ +\| ([\w.]+(?::.*)?)\r?\n", re.MULTILINE)
 _CHAINED: Final = re.compile(
     rb"(?:(?!.*Traceback \(| +\+-).*\n){1,20}?[ |]*(?:During handling of the above|The above exception was the direct)"
 )
-"""Follows an exception that was caught. Its message may have several lines."""
+"""Matches the text that links a caught exception to the next one in its chain."""
 _FRAME: Final = re.compile(rb'File "(?:.*/)?(.+)", line \d+,? in (\S+)')
 _BEFORE_BYTES: Final = 2000
 
@@ -28,7 +28,7 @@ class Raised(NamedTuple):
 
     Attributes:
         at: the offset of the newline before `text`.
-        text: from the line that says who died of it, if there is one, to the exception.
+        text: the exception, preceded by the header and traceback of its thread or task if it was uncaught.
         place: the file and the function that raised it.
     """
 

@@ -89,7 +89,7 @@ class Host:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The PID of the client process."""
         return self._command.pid
 
     def signal(self, number: int) -> None:
@@ -122,7 +122,7 @@ class Host:
 
 
 class HostedFacet:
-    """A facet of any kind in a client process."""
+    """A proxy for a facet that lives in a client process."""
 
     def __init__(self, host: Host, name: str, node: str) -> None:
         self._host = host

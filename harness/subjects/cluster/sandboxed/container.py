@@ -1,6 +1,6 @@
 """The main process of the harness's container. It ends when its stdin does, and the agents end with it.
 
-Its first lines are its own: it reads the Job, says that the pipes exist, and reads the addresses of the nodes.
+It starts with a handshake: it reads the Job, reports that the pipes exist, and reads the nodes' addresses.
 """
 
 from __future__ import annotations
@@ -56,14 +56,14 @@ class SiblingBackend(RemoteBackend):
         addresses = self._nodes.addresses
 
         async def start(name: str) -> RemoteNode:
-            agent = await self.open_agent(AgentConnection.open([], name, start=partial(_become, name)))
+            agent = await self.open_agent(AgentConnection.open([], name, start=partial(_run_on_node, name)))
             return await RemoteNode(name, addresses[name], f"{FOLDER}/node", agent).setup([*addresses.values()], parts)
 
         self.harness = HarnessEndpoint(node.own_address())
         return list[Node](await self.start_nodes(map(start, names)))
 
 
-async def _become(name: str, argv: Sequence[str]) -> LocalProgram:
+async def _run_on_node(name: str, argv: Sequence[str]) -> LocalProgram:
     """Let a waiting node run a command, and return the connection to it."""
     Path(f"{node.PIPES}/{name}.argv").write_text(json.dumps(argv))
     return await LocalProgram.start(["sh", "-c", _CONNECT, f"{node.PIPES}/{name}"])
@@ -86,7 +86,7 @@ def _write(lines: queue.SimpleQueue[bytes], output: BinaryIO) -> None:
 
 
 def main() -> None:
-    """Do one run."""
+    """Read a job from stdin, record its run, and stream the results to stdout."""
     orders, output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # the user's code may print

@@ -1,4 +1,4 @@
-"""Inside a guest whose processes are stopped: adds each node's files and the stacks of its server to the run."""
+"""Collects each node's files and stack dumps inside a guest whose processes are stopped."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ELF_TYPE_AT, ELF_MOVABLE = 16, b"\3\0"  # ET_DYN
 def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
     """Send the run's folder, with a folder frozen/NODE for each node.
 
-    That has files.tar, threads.txt, and what SIGQUIT brings: stacks.txt of Go and Java, or else a core file
+    Each has files.tar, threads.txt, and the result of SIGQUIT: stacks.txt for Go and Java, or else a core file
     with all that gdb needs.
     """
     time.sleep(0.05)  # until every thread has taken its SIGSTOP
@@ -69,7 +69,7 @@ def _nodes(runs: Path) -> dict[str, tuple[str, list[int]]]:
     for first, *others in spaces.values():
         # The agents start in the order of their nodes, each below a process of this name.
         if (first / "comm").read_text().strip() == agents.NAME:
-            found[first] = [int(each.name) for each in others if f"Uid:\t{SERVER}" in (each / "status").read_text()]
+            found[first] = [int(other.name) for other in others if f"Uid:\t{SERVER}" in (other / "status").read_text()]
     (nodes,) = runs.glob("*/nodes")
     return {
         f"n{rank}": (f"{first}/root{nodes}/n{rank}", servers) for rank, (first, servers) in enumerate(found.items(), 1)
@@ -82,7 +82,7 @@ def _threads(pid: int) -> str:
     lines = [(process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")]
     lines.append("  thread, name: number of its system call, arguments, stack pointer, program counter")
     for task in sorted((process / "task").iterdir(), key=lambda path: int(path.name)):
-        name, call = ((task / each).read_text(errors="replace").strip() for each in ("comm", "syscall"))
+        name, call = ((task / file).read_text(errors="replace").strip() for file in ("comm", "syscall"))
         number = (task / "status").read_bytes().partition(b"NSpid:")[2].splitlines()[0].split()[-1]  # as on its node
         lines.append(f"  {int(number)} {name}: {call}")
     return "\n".join(lines) + "\n"
@@ -113,7 +113,7 @@ def _programs(pid: int) -> dict[str, int]:
 
 
 def _pack(core: Path, programs: Mapping[str, int], out: Path) -> None:
-    """Archive a core file, its programs, and a script for gdb, which would not find a server that ld.so has started."""
+    """Archive a core file with its binaries, and a gdb script that loads their symbols."""
     (folder := Path(tempfile.mkdtemp()) / core.name).mkdir()
     core.rename(folder / "core")
     script = ["core-file core"]

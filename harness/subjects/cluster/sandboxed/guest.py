@@ -41,7 +41,7 @@ SCHEDULER: Final = Path("/sys/kernel/debug/sched")
 
 
 def main() -> None:
-    """Import what runs need, wait to be saved and restored, and do one job. The machine ends with this process."""
+    """Preload modules, wait for the VM snapshot to be restored, and run one job. The VM ends with this process."""
     _import_all()
     _make_disks()
     gc.freeze()
@@ -52,7 +52,7 @@ def main() -> None:
     machine, runs = Machine.of_seed(job.config.seed), Path(job.cache, "kingslayer", "runs")
     job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
     _enter_layers()
-    _become(machine, job.config.seed, runs)
+    _configure_kernel(machine, job.config.seed, runs)
     output = os.open(BOX, os.O_WRONLY | os.O_DSYNC)
     os.lseek(output, box.MESSAGES_AT, os.SEEK_SET)
     is_set = _reader()
@@ -61,7 +61,7 @@ def main() -> None:
         os.write(output, line)
 
     def wants_evidence() -> bool:
-        _stand_still()  # however long the host checks, no time passes here
+        _pause_vm()  # however long the host checks, no time passes here
         return is_set(box.KEEP_AT)
 
     if not (child := os.fork()):
@@ -102,7 +102,7 @@ def _sleep_until_restored() -> None:
         watchdog.write(b"V")  # lets the close disarm it
 
 
-def _stand_still() -> None:
+def _pause_vm() -> None:
     """Stop the machine until the host lets it go on. The clock may skip, so do not call this before a history ends."""
     device = next(path for path in Path("/sys/bus/pci/devices").iterdir() if PVPANIC in (path / "device").read_text())
     with (device / "resource0").open("r+b") as file, mmap.mmap(file.fileno(), 2) as register:
@@ -115,7 +115,7 @@ def _mount(source: str, path: str, kind: str, flags: int = 0, options: str = "")
 
 
 def _enter_layers() -> None:
-    """Change to a writable root with all four layers. The earlier ones hide what the later ones have."""
+    """Switch the root to a writable overlay of the four image layers."""
     _mount("run", "/run", "tmpfs", options="mode=755")
     for slot in range(4):
         _mount(f"/dev/disk{slot}", f"/run/{slot}", "erofs", READ_ONLY)
@@ -136,8 +136,8 @@ def _enter_layers() -> None:
     os.symlink("/proc/self/fd", "/dev/fd")
 
 
-def _become(machine: Machine, seed: int, runs: Path) -> None:
-    """Give the kernel its random numbers and its scheduler, and the nodes their disk."""
+def _configure_kernel(machine: Machine, seed: int, runs: Path) -> None:
+    """Seed the kernel's random generator, configure its scheduler, and mount the nodes' disk."""
     with open("/dev/urandom", "wb", buffering=0) as random:
         random.write(str(seed).encode())
         fcntl.ioctl(random, RESEED)
@@ -149,7 +149,7 @@ def _become(machine: Machine, seed: int, runs: Path) -> None:
 
 
 def _reader() -> Callable[[int], bool]:
-    """Return a function that tells whether a byte of the box is set now."""
+    """Return a function that reads a flag byte from the disk shared with the host, bypassing the cache."""
     descriptor, block = os.open(BOX, os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE)
 
     def is_set(at: int) -> bool:
@@ -160,7 +160,7 @@ def _reader() -> Callable[[int], bool]:
 
 
 def _watch(child: int, run: Path) -> bool:
-    """Return False when the child ends. At a tick that the host has set, stop all processes and return True."""
+    """Wait for the child to exit. If the host requests a freeze first, stop all processes and return True."""
     is_set, epoch_s, tick = _reader(), 0.0, 0
     while True:
         time.sleep(max(0.0, epoch_s + tick * box.TICK_S - time.time()) if epoch_s else box.TICK_S)

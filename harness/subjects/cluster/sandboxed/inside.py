@@ -24,11 +24,9 @@ PIECE_BYTES: Final = 1 << 20
 
 
 def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
-    """Record a run. Call it in the main thread, when the job's files are in their places. SIGINT ends the run early.
+    """Record a run. Call it in the main thread, after the job's files are installed. SIGINT ends the run early.
 
     Args:
-        job: from the caller.
-        backend: provides the nodes.
         send: passes a line to the caller. It is called on the event loop, so it should not block.
         wants_evidence: waits for the answer to Recorded, and returns whether it is KEEP.
     """
@@ -62,7 +60,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
 
 
 class _Sender(logging.Handler):
-    """An Observer that passes everything on. With each progress, it sends what is new in the run's folder."""
+    """An Observer that forwards messages to the caller, and sends changed run files with each progress update."""
 
     def __init__(self, send: Callable[[bytes], None], store: Path) -> None:
         super().__init__(logging.WARNING)
