@@ -33,7 +33,7 @@ from kingslayer.text.printable import visible
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of one combination.
+    """The results of one combination of system, workload and faults.
 
     Attributes:
         system: with its version, if one was given.
@@ -86,7 +86,7 @@ def plan(
 
 
 def check(config: RunConfig) -> None:
-    """Check that a row is possible, before the first run starts.
+    """Validate a row's configuration before the first run starts.
 
     Raises:
         UsageError: the row is not possible.

@@ -1,4 +1,4 @@
-"""A run as a process of its own, `kingslayer run … --json`.
+"""Executes a run in a child process, as `kingslayer run … --json`.
 
 So a run that crashes or enters network namespaces does not affect others, and each has a command that repeats it.
 """

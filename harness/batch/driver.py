@@ -13,7 +13,7 @@ from kingslayer.harness.batch.pool import Pool
 from kingslayer.options.config import RunConfig
 
 GIVE_UP_AFTER: Final = 8
-"""A search gives up if its first runs, this many, all end with an error."""
+"""A search gives up if it begins with this many errors in a row."""
 
 
 class GaveUp(ClusterError):

@@ -31,7 +31,7 @@ OUTER_FACTOR: Final = 10
 EXACT_FACTOR: Final = 100
 """An exact run may take this many times its time limit, which is virtual."""
 GRACE_S: Final = 60.0
-"""How long a run that is stopped or over this limit may take to heal and to check what it has. Then it is killed."""
+"""The grace period for a stopped or timed-out run to heal and check its history, before it is killed."""
 IDLE_MAX: Final = 4
 """The maximum number of idle clusters that are kept for reuse."""
 
@@ -48,7 +48,7 @@ def usual_jobs(configs: Iterable[RunConfig]) -> int:
 
 
 class LocalExecutor:
-    """Implements pool.Executor.
+    """Executes runs in processes on this machine; see pool.Executor.
 
     Args:
         store: keeps the runs; None keeps nothing.
@@ -68,11 +68,11 @@ class LocalExecutor:
         self._choosing = threading.Lock()
 
     def slots(self) -> int:
-        """Return the number of jobs."""
+        """Return how many runs may execute concurrently."""
         return self._jobs() if callable(self._jobs) else self._jobs
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run within its outer time limit."""
+        """Execute a run under a hard timeout."""
         if self.is_stopped:
             return None
         if (launch := kind_of(config).launch(config)) == "test":
@@ -131,13 +131,13 @@ class LocalExecutor:
         return Outcome.of_error(config, f"the run did not end within {GRACE_S:g} s after it was stopped")
 
     def stop(self, number: int = signal.SIGINT) -> None:
-        """Send the signal to all runs, so that they heal and check what they have."""
+        """Signal all active runs to heal their faults and check their partial histories."""
         self.is_stopped = True
         for process in tuple(self._busy):
             process.send_signal(number)
 
     def close(self) -> None:
-        """End the warm processes."""
+        """Shut down the reusable worker processes."""
         while self._idle:
             self._idle.pop().close()
 

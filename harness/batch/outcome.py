@@ -67,7 +67,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return system, workload, self.faults or faults
 
     def command(self) -> str:
-        """Return the command that replays it, with the load that its baseline chose."""
+        """Return the command that replays the run, including any automatically adapted load settings."""
         with suppress(HistoryError):
             if self.config.adapts and self.summary.store and (record := RunFolder(Path(self.summary.store)).record()):
                 load = {name: getattr(record.config, name) for name in ("concurrency", "rate", "op_timeout_s")}
@@ -75,7 +75,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return self.config.command()
 
     def why(self) -> str:
-        """Return its first anomaly, or why it could not be judged; empty if it is valid."""
+        """Return the run's first anomaly, or the reason why it has no verdict; "" if it is valid."""
         summary = self.summary
         if summary.anomalies:
             return summary.anomalies[0].summary

@@ -23,7 +23,7 @@ _THREADS_MAX: Final = 10_000
 
 
 class Executor(Protocol):
-    """Does whole runs: in processes on this machine (local_executor.py), or on the workers of dask (dask_executor.py).
+    """Executes runs, either locally (local_executor.py) or on dask workers (dask_executor.py).
 
     Attributes:
         is_stopped: `stop` was called.
@@ -32,10 +32,10 @@ class Executor(Protocol):
     is_stopped: bool
 
     def slots(self) -> int:
-        """Return how many runs it can do at a time now."""
+        """Return how many runs may execute concurrently right now."""
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run, and return its outcome; None if `stop` kept it from having one. Many threads call this."""
+        """Execute a run, and return its outcome; None if it was stopped without one. Must be thread-safe."""
 
     def stop(self, number: int = signal.SIGINT) -> None:
         """End the runs early, as this signal would, and begin no more."""

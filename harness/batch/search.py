@@ -1,4 +1,4 @@
-"""Searches for a seed at which a system breaks a promise: many runs in virtual time, on all processors."""
+"""Searches for a failing seed, by executing simulated runs on all CPUs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ UNREPEATABLE: Final = (
 
 
 def search(config: RunConfig, seeds: int, store: Path, observer: Observer) -> Result | None:
-    """Return the run that `search_within` returns, without a limit on the time."""
+    """Call `search_within` without a time limit, and return only the run that it found."""
     return search_within(config, seeds, math.inf, store, observer)[0]
 
 

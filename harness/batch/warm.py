@@ -1,6 +1,6 @@
-"""A process that does one run after another.
+"""A reusable worker process, which executes runs one after another.
 
-A simulated run is too short to start Python for it. Real runs of one system share the machines of a standing cluster.
+It saves Python's start-up time for simulated runs, and lets real runs of one system reuse their machines.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class Warm:
         return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(cpu_s, 2))
 
     def close(self) -> None:
-        """End the process. It gets the time to remove its machines."""
+        """Stop the process, after giving it time to remove its machines."""
         with self.process:
             self._connection.close()
             with suppress(subprocess.TimeoutExpired):

@@ -1,4 +1,4 @@
-"""Coverage: which states of the cluster each kind of fault met, by the status that the nodes reported.
+"""Fault coverage: the cluster states in which each kind of fault was injected, according to the nodes' statuses.
 
 For each verified fault, the last status of every node before the injection decides, if it is at most FRESH_NS old:
 

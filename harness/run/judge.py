@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
 
 SLOW_S: Final = 10.0
-"""A check that takes longer should run on compiled kernels."""
+"""A check that takes longer than this prompts the advice to compile the kernels."""
 
 CRASH_LOG: Final = "KINGSLAYER_CRASH_LOG"
 """An environment variable that names a file, to which each crash of a checker is appended."""
@@ -74,7 +74,6 @@ def judge(
     else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few operations succeeded.
 
     Args:
-        history: of a run, or from a file.
         errors: other reasons why the run cannot be judged.
         remarks: what a reader of the verdict should know.
         interrupted: a signal has ended the run early.
@@ -126,7 +125,7 @@ def judge(
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
-    """Return the evidence of a check: `count` under `name`, or the number of statuses if there were no clients."""
+    """Return the counts that back a check: {name: count}, or the number of statuses if there were no clients."""
     if len(history.columns):
         return {name: count}
     return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
@@ -152,7 +151,7 @@ def _counted(notes: Sequence[str]) -> tuple[str, ...]:
 
 
 def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
-    """Return a checker's verdict with at least one check, and with checks that agree with its status."""
+    """Normalize a checker's verdict, so that it lists at least one check and its checks match its status."""
     if verdict.checks and checks.status_of(verdict.checks) == verdict.status:
         return verdict
     if verdict.status == "invalid" or verdict.anomalies:
@@ -168,7 +167,7 @@ def _listed(name: str, verdict: Verdict, history: History) -> Verdict:
 def _check_all(
     checkers: Sequence[Checker], history: History, warn: Callable[[str], None], store: Path | None
 ) -> tuple[Verdict, bool]:
-    """Return the verdict of all checkers together, and whether they finished before it was interrupted."""
+    """Run all checkers. Return their merged verdict, and whether they finished without interruption."""
     verdicts: list[Verdict] = []
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
@@ -239,7 +238,7 @@ def _notes(history: History, end: Op | None) -> list[str]:
 
 
 def _is_whole(end: Op | None) -> bool:
-    """Return whether the run was done to its end, so that no fault may be active any more."""
+    """Return whether the run completed, in which case all faults should have been healed."""
     return end is not None and end.type == "ok"
 
 
@@ -303,7 +302,7 @@ def stall_remarks(history: History) -> list[str]:
 
 
 def _lost(history: History) -> list[str]:
-    """Return an error if no node served after the last heal: nobody could read what the system had kept."""
+    """Return an error if no node served after the last heal, so that the final state could not be read."""
     for op in history.non_client_events:
         if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
             late, nodes = op.value.get("late"), op.value.get("nodes")

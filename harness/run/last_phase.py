@@ -18,7 +18,7 @@ POLL_NS: Final = SECOND_NS // 20
 BACKLOG_S: Final = 20.0
 """The timeout of the first retry without other load. The server may still have a backlog of abandoned requests."""
 PROGRESS_MAX_NS: Final = 300 * SECOND_NS
-"""New keys extend the phase for at most this long."""
+"""The longest time by which progress on new keys can extend the final phase."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class LastPhase(Generator):
     is overdue tries it alone: the other workers wait until it has succeeded, or has failed on every node.
 
     Attributes:
-        routes: by the number of the worker.
+        routes: each worker's Route, by worker number.
         cut_off: the workers whose time ran out before their operations did.
     """
 

@@ -23,7 +23,7 @@ _PLAIN: Final = frozenset((type(None), bool, int, str, msgspec.UnsetType))
 
 
 class Recorder:
-    """Gives each event its time and its number, and appends it to the file.
+    """Timestamps and numbers each event, and appends it to the history file.
 
     If the harness is killed, at most the events of the last FLUSH_S are lost. The file then holds the beginning of the
     history, which can be checked like any history.
@@ -81,8 +81,6 @@ class Recorder:
             process: number of the client, or name of another process.
             kind: invoke, ok, fail or info.
             f: name of the operation.
-            node: to which the client is connected.
-            key: on which the operation works.
             value: what was asked, or what was answered.
             observed: what a failed operation saw.
             error: why the operation did not succeed.
@@ -124,7 +122,6 @@ class Recorder:
 
         Args:
             during: the method or the operation that raised it, such as "write".
-            node: that was asked.
         """
         if not is_unexpected(error):
             return

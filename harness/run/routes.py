@@ -35,7 +35,6 @@ class Routes:
     """The routing state that all clients of a run share.
 
     Attributes:
-        nodes: their names.
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: the first fault has begun.
@@ -66,7 +65,7 @@ class Routes:
 
 @dataclass(slots=True)
 class _Failing:
-    """A call of the last phase that has not succeeded yet, and the nodes that failed it after the bound."""
+    """A final-phase call that keeps failing, and the nodes on which it failed after `bound_ns`."""
 
     key: Any
     since_ns: int
@@ -89,7 +88,7 @@ class Route:
         self._failing: dict[str, _Failing] = {}
 
     def assign(self, number: int, clients: int) -> None:
-        """Decide whether this worker stays at its node, among this many clients."""
+        """Decide whether this worker is pinned to its node or follows the leader, given the number of clients."""
         self._is_resident = number < min(len(self._routes.nodes), clients // 2)
 
     def is_overdue(self, now_ns: int) -> bool:
@@ -98,12 +97,12 @@ class Route:
 
     @property
     def is_stuck(self) -> bool:
-        """Whether a call has failed on every node after the bound."""
+        """Whether a call has been failing for `bound_ns`, and has since failed on every node."""
         return any(len(call.failed_late) == len(self._routes.nodes) for call in self._failing.values())
 
     @property
     def stays(self) -> bool:
-        """Whether the worker keeps its node although that is not the leader."""
+        """Whether the worker is pinned to its node, even if that is a follower."""
         return self._is_resident and self._routes.bound_ns is None
 
     def is_undecided(self, begun_before_ns: int) -> bool:
@@ -122,7 +121,7 @@ class Route:
             self._failing = {f: each for f, each in self._failing.items() if f != call.f and each.key == call.key}
 
     def failed(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
-        """Note an operation that did not succeed, and return whether the worker has another node now.
+        """Record a failed operation, and return whether the worker moved to another node.
 
         Args:
             began_ns: when it was invoked.
@@ -156,7 +155,7 @@ class Route:
         return self.node != before
 
     def _failed_late(self, call: Call, began_ns: int) -> set[str]:
-        """Return the nodes that have failed this call after the bound; none if the bound has not passed."""
+        """Return the nodes on which this call failed after it had already been failing for `bound_ns`."""
         if self._routes.bound_ns is None:
             return set()
         failing = self._failing.get(call.f)
@@ -167,7 +166,7 @@ class Route:
         return failing.failed_late
 
     def _move(self, named: str | None, avoided: set[str]) -> None:
-        """Go to the named node, or else to the next one. Nodes that name each other cannot trap the worker."""
+        """Move to the suggested leader, or else to the next node, without following redirect loops."""
         nodes = self._routes.nodes
         at = nodes.index(self.node) + 1
         ring = [*nodes[at:], *nodes[:at]]

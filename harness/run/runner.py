@@ -1,7 +1,7 @@
-"""The one run: start a subject, drive clients and faults, heal, read the final state, judge and store.
+"""The run loop: start a subject, drive clients and faults, heal, read the final state, judge and store.
 
 A cluster, Maelstrom's programs, a library's workers and a job queue are subjects. A subject starts, gives clients and
-faults, and ends. Everything else is the run's.
+faults, and ends. The run does everything else.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Started(NamedTuple):
 
 
 class Subject(ABC):
-    """What one run tests. The run calls the methods in the order in which they stand here.
+    """The system under test, as a run sees it. The run calls these methods in the order of their definition.
 
     Attributes:
         config: with all defaults filled in.
@@ -89,7 +89,7 @@ class Subject(ABC):
         """Start the subject, and end it after the block."""
 
     async def prepare(self, run: Run) -> Sequence[Job]:
-        """Record what must be known before the first operation, and return the jobs that run beside the clients."""
+        """Record the initial state, and return the background jobs that run alongside the clients."""
         return ()
 
     @abstractmethod
@@ -97,7 +97,7 @@ class Subject(ABC):
         """Return a new client of a node."""
 
     async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
-        """Get the clients ready, and return the jobs that steer them."""
+        """Connect the clients, and return the background jobs that control their load."""
         return ()
 
     @abstractmethod
@@ -173,7 +173,7 @@ class Run:
         return interrupt.run(guarded(), self.subject.new_loop())
 
     async def execute(self) -> Result:
-        """Do the run, and check what was recorded, whatever ended the run.
+        """Record the run and check its history, even if the run ended early.
 
         Raises:
             Exception: the subject does not start; or a part of the run failed, and no anomaly was found before.
@@ -280,7 +280,7 @@ class Run:
             await drive.close()
 
     async def _in_background(self, job: Job) -> None:
-        """Do a job beside the run. If it fails, the run ends: without it, something would go unnoticed."""
+        """Run a background job, and stop the run if the job fails."""
         with self.stop.on_error():
             await job
 
@@ -325,7 +325,7 @@ class Run:
         return Result(self.folder, history, self.subject.explained(summary, history), record)
 
     def _conclude(self, result: Result) -> None:
-        """Tell the verdict, and store it with its report.
+        """Report the verdict to the observer, and store it with the HTML report.
 
         Raises:
             Exception: the failure that ended the run, unless an anomaly was found.

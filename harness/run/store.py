@@ -115,7 +115,7 @@ class RunFolder:
             raise _cannot_write(self.path / name, error) from error
 
     def write_json(self, name: str, value: Any) -> Path:
-        """Write a struct as indented JSON that says its format, and return the path."""
+        """Write a struct as indented JSON with its format version, and return the path."""
         return self.write(name, msgspec.json.format(stamped(value), indent=2) + b"\n")
 
     def open(self, name: str) -> BinaryIO:
@@ -226,7 +226,7 @@ class RunFolder:
             raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
 
     def _missing_end(self, history: bytes) -> bytes:
-        """Return the event `end` for a finished run of the first 0.1.0, which wrote none; else nothing."""
+        """Return a synthetic `end` event for finished runs of early 0.1.0 builds, which did not record one."""
         head = self._head()
         is_of_first = "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
         if not (is_of_first and (self.path / VERDICT).exists() and history.endswith(b"}\n")):

@@ -39,7 +39,7 @@ RESIDENT_PAUSE_S: Final = 0.25
 """How often a client that stays at a follower asks it again."""
 
 LASTING_MARGIN_S: Final = 0.15
-"""The margin in the timeout of an operation that has an intended duration."""
+"""Extra timeout for operations that deliberately last a while, such as watches."""
 
 OPEN_MIN_S: Final = 1.0
 """How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
@@ -52,12 +52,12 @@ OPEN_FACTOR: Final = 3
 CLOSE_S: Final = 0.5
 CUT_AGAIN_S: Final = 0.5
 CUTS_MAX: Final = 3
-"""How often a late operation is cancelled, CUT_AGAIN_S apart, before the run ends with an error of its client."""
+"""The number of attempts to cancel an overdue operation, after which the run fails with a client error."""
 
 ClientFactory = Callable[[str], Client]
 """Makes a client of the node with this name; the client is not opened yet."""
 Listener = Callable[[Call, str, int, EventType], None]
-"""Takes a finished operation: its call, its node, when it began, and its outcome."""
+"""A callback for each finished operation. It receives the call, the node, the start time and the outcome."""
 
 
 class Worker:
@@ -70,7 +70,6 @@ class Worker:
         context: what the generator knows of this worker.
         route: chooses the node of its clients; None for the nemesis.
         client: makes its clients.
-        recorder: where the events go.
         timeout_s: after which an operation is cancelled; None: never.
 
     Attributes:
@@ -210,7 +209,7 @@ class Worker:
             self._end()
 
     def _moves(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
-        """Tell the route that an operation did not succeed, and return whether the worker has another node now."""
+        """Report a failed operation to the route, and return whether the worker moved to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
             return False
         self._node = self._route.node
@@ -222,7 +221,7 @@ class Worker:
             self.deadline_ns = started_ns + max(self.timeout_ns, int(least_s * SECOND_NS))
 
     def _end(self) -> bool:
-        """Return whether the operation was late. If so, its answer does not count: it is info."""
+        """Return whether the operation exceeded its deadline, in which case it is recorded as info."""
         self.deadline_ns = 0
         if not self._cuts:
             return False
@@ -280,10 +279,9 @@ class Worker:
 
 
 class Drive:
-    """All workers of a run. It runs one generator after another.
+    """Runs generators, one at a time, on all workers of a run.
 
     Args:
-        recorder: where the events go.
         nodes: names of the nodes; worker w begins at nodes[w % len(nodes)]. routes.py says when it moves.
         client: makes clients.
         nemesis: injects and heals faults; None for a run without faults.
@@ -336,7 +334,7 @@ class Drive:
             worker.listener = listener
 
     def set_load(self, clients: int, timeout_s: float) -> None:
-        """Set the timeout of further operations, and say how many clients the generator now uses."""
+        """Set the timeout for future operations, and the number of active clients."""
         self._timeout_ns = int(timeout_s * SECOND_NS)
         for number, (worker, route) in enumerate(zip(self._clients, self._routes, strict=True)):
             worker.timeout_ns = self._timeout_ns

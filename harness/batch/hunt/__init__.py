@@ -1,1 +1,1 @@
-"""Hunts: nights that choose their own runs, and end with regression tests. docs/how-to-hunt.md describes them."""
+"""Hunts: randomized searches for bugs that end with regression tests; see docs/how-to-hunt.md."""

@@ -41,7 +41,7 @@ NONE: Final = "none"
 DRAWS_MAX: Final = 100
 NODES_WITH_PEERS: Final = 3
 INTERVALS_MIN: Final = 5
-"""A time limit that the user gives has room for at least this many faults."""
+"""The minimum number of fault intervals that must fit into a user's time limit."""
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,14 +61,14 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Choice(NamedTuple):
-    """A run, and its scenario or its main family of faults."""
+    """A chosen run configuration, with the name of its scenario or main fault family."""
 
     config: RunConfig
     main: str
 
 
 class _Turn(NamedTuple):
-    """A scenario or a main family, and the recipe for the rest of its run."""
+    """One entry of a round: a scenario or main fault family, and the recipe for the run's other settings."""
 
     main: str
     recipe: Recipe
@@ -118,7 +118,7 @@ class Chooser:
 
     @property
     def can_reuse(self) -> bool:
-        """Whether the runs can share standing clusters. Those have one version, and their machines are on this host."""
+        """Whether runs can reuse clusters, which requires local machines and a single server version."""
         return bool(self._session and not (self._session.sandbox or self.base.hosts or self.base.upgrade_to))
 
     def _plain(self, config: RunConfig, workload: str) -> RunConfig:
@@ -187,9 +187,9 @@ class Chooser:
         return None
 
     def learn(self, outcome: Outcome) -> bool:
-        """Stop choosing the fault families that a run has refused. Return whether there were any.
+        """Drop the fault families that a run reported as unsupported, and return whether there were any.
 
-        Some can tell only from the running server that they are impossible.
+        Some families detect that only once the server runs.
 
         Raises:
             UsageError: the user has named that family.
@@ -204,10 +204,10 @@ class Chooser:
         return bool(refused)
 
     def choose(self, first_seed: int, number: int, folder: Path) -> Choice:
-        """Return a run that is possible. Workloads, scenarios and families come in shuffled rounds.
+        """Draw a valid run configuration. Workloads, scenarios and fault families come in shuffled rounds.
 
         Args:
-            number: of the run, from 0. Its seed is `first_seed` plus this number.
+            number: the run's index, from 0. Its seed is `first_seed` plus this number.
             folder: gets the file of its faults, if it needs one.
 
         Raises:

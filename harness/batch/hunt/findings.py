@@ -1,7 +1,7 @@
 """Groups the new findings of a hunt by their causes. Pure functions.
 
-A server's alarm is told apart by its message and its place. Any other anomaly is told apart by its kind at first, and
-then by the faults that are left after shrinking: a run that had not these faults before the anomaly has another cause.
+Server alarms are grouped by message and function. Other anomalies are grouped by kind, and then by the faults that
+remain after shrinking: a run without those faults before its anomaly must have another cause.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         kinds: the kinds of its anomalies. The regression test is for the first kind.
-        message, place: of the first one; see Identity.
+        message, place: the log message and function of the first anomaly; see Identity.
         faults: the faults left after shrinking, such as "pause (the leader)"; empty if none or unknown.
         store: the folder of the run that was repeated.
         rates: sentences that say how often the anomaly came again, or why that is unknown.
@@ -50,7 +50,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, group: Group, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:
-        """Return the result for a group."""
+        """Build the shrinking result for a group of findings."""
         kind, message, place = group.identity
         found = cls(kinds=(kind, *group.others), store=group.store, rates=(*rates,), test=test, faults=(*faults,))
         return msgspec.structs.replace(found, message=message, place=place)
@@ -68,7 +68,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:
-    """Return the new findings that nothing in `tried` explains, the most frequent first."""
+    """Group the new findings that no earlier shrinking result explains, the most frequent first."""
     left = [sighting for sighting in sightings if not sighting.is_known]
     for one in tried:
         left = _unexplained(left, one)

@@ -80,7 +80,7 @@ class Headroom:
     """Begins with one job for each CPU, adds jobs while CPUs are idle, and takes one away after each stall.
 
     Args:
-        look: returns its load.
+        look: samples the machine's load.
 
     Attributes:
         jobs: the present number of runs at a time.
@@ -92,7 +92,7 @@ class Headroom:
         self._calm_s = -math.inf
 
     def slots(self) -> int:
-        """Look at the machine, and return `jobs`."""
+        """Sample the load, and return the number of runs that may execute concurrently."""
         now, last = self._look(), self._last
         if now.time_s - last.time_s >= LOOK_S:
             self._last, busy = now, (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
@@ -104,5 +104,5 @@ class Headroom:
         return self.jobs
 
     def stalled(self) -> None:
-        """Note that a run had a stall. Checkers excuse what was late because of it, so stalls hide bugs."""
+        """Reduce the concurrency after a stall. Checkers excuse delays during stalls, so stalls can hide bugs."""
         self.jobs, self._calm_s = max(math.ceil(self._cpus / 2), self.jobs - 1), self._look().time_s + CALM_S

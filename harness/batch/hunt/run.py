@@ -40,14 +40,14 @@ SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
 """Shrinking gets SHRINK_SHARE of the hunt's time per group, up to this limit, and SHRINK_SHARE_MAX in total."""
 FIRST_S_MIN: Final = 5.0
-"""The first group gets this long even if the time is over. That is enough to begin a run, and so to write a test."""
+"""The minimum shrinking time for the first group, even past the deadline, so that one test gets written."""
 LATER_S_MIN: Final = 1.0
 TRIED: Final = "tried.json"
 WHY_CHARS_MAX: Final = 200
 
 
 class HuntResults(Results, frozen=True, kw_only=True):
-    """The content of results.json: that of a night, and the groups that were `tried`."""
+    """The content of a hunt's results.json: a night's results, plus the shrinking results in `tried`."""
 
     tried: list[Tried]
 
@@ -66,7 +66,7 @@ def run_hunt(
     to: Path,
     known_file: Path,
 ) -> HuntResults:
-    """Do a hunt, or resume it. Its results are written into the store, whatever ends it.
+    """Run or resume a hunt. Its results are stored even if it fails or is interrupted.
 
     Args:
         seconds: the time budget, including the time used before an interruption.

@@ -30,7 +30,7 @@ def search(
     log: Callable[[str], None] = lambda text: None,
     stalled: Callable[[], None] | None = None,
 ) -> Iterator[Outcome]:
-    """Do the runs that the journal lacks, and yield each outcome when it is in the journal.
+    """Execute the runs that are not in the journal yet, and yield each outcome after recording it.
 
     No run begins after `is_over` has said so, unless the journal is still empty and no run is going on.
     The folders of runs that are valid or only missed their faults are removed: an hour would fill the disk.

@@ -1,6 +1,6 @@
-"""Swarm testing: each run has a random few of the families, with random weights and settings. Pure functions.
+"""Swarm testing: each run gets a random subset of the fault families, with random weights and settings.
 
-A run that mixes everything drives nothing to an extreme. swarm.toml has the bags from which runs are drawn.
+Enabling all features at once stresses none of them. swarm.toml lists the values from which runs are drawn.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ T = TypeVar("T")
 SETTINGS: Final = ("nodes", "concurrency", "rate", "op_timeout", "interval", "time_limit")
 """The options of a run that a hunt chooses at random."""
 STRIKES: Final = ("kill", "pause", "power")
-"""The families that can hit the node on which a moment was seen."""
+"""The fault families that can target the node on which a trigger event, such as an election, occurred."""
 MOMENTS: Final = (BECAME_LEADER, BECAME_LEADER, ELECTION, LOST_LEADERSHIP)
 DELAYS_MS: Final = (0, 20, 200)
 
@@ -122,7 +122,7 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
 
 
 def _strikes(allowed: Collection[str], config: RunConfig, random: Random) -> list[Step]:
-    """Return a fault for each interval, all of one family and at one kind of moment."""
+    """Return one event-triggered fault per interval, all with the same family and trigger."""
     if not (families := [name for name in STRIKES if name in allowed]):
         return []
     interval_s, delay_ms = config.interval_s, random.choice(DELAYS_MS)

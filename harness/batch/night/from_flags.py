@@ -1,4 +1,4 @@
-"""A campaign: a night that flags describe in place of a file."""
+"""Builds the plan of a campaign from command-line flags instead of a night's file."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What must be the same for a campaign to resume.
 
     Attributes:
-        commands: of the first run of each row.
+        commands: the command line of each row's first run.
         changed_ns: when the user's binaries and descriptions were last changed. Runs of an older build prove nothing.
     """
 
@@ -29,7 +29,7 @@ class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None) -> Batch:
-    """Return the night with these rows. Without `seeds`, each has one run, or as many as fit into `seconds`."""
+    """Return a Batch of these rows. Without `seeds`, each row runs once, or repeatedly for `seconds`."""
     distinct = {row.command(): row for row in rows}
     seeds = seeds or (None if seconds else 1)
     files = sorted({name for row in rows for name in (row.system, row.binary, row.upgrade_to, *row.nemesis)})

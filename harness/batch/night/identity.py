@@ -12,7 +12,7 @@ from kingslayer.history.verdict import Anomaly
 MESSAGE_CHARS_MAX: Final = 120
 _OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
 _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
-"""Quoted names, and words with digits: times, addresses, indexes, and the names of nodes."""
+"""Matches the parts of a log line that vary between runs: quoted names, and words with digits."""
 _SPECIAL: Final = re.compile(r"[\\.^$*+?{}\[\]|()]")
 """The metacharacters of regular expressions. `re.escape` also escapes spaces, which is hard to read."""
 _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
@@ -22,7 +22,7 @@ class Identity(NamedTuple):
     """The kind of an anomaly. For a server's alarm, also its message and the function that raised it.
 
     Attributes:
-        message: without what differs from run to run; "#" stands in for that.
+        message: the log message, with its variable parts replaced by "#".
         place: the function in which the alarm was raised.
     """
 
@@ -39,7 +39,7 @@ class Identity(NamedTuple):
         return ".*".join(_SPECIAL.sub(r"\\\g<0>", part) for part in self.message.strip("# ").split("#"))
 
     def __str__(self) -> str:
-        """Return words such as "panic in backend.(*backend).defrag"."""
+        """Return a label such as "panic in backend.(*backend).defrag"."""
         if self.place:
             return f"{self.kind} in {self.place}"
         return f"{self.kind} ({self.message})" if self.message else self.kind
@@ -49,7 +49,7 @@ def identity_of(anomaly: Anomaly, history: History | None = None) -> Identity:
     """Return the identity of an anomaly.
 
     Args:
-        history: of its run. Only a verdict from before 0.3.0 needs it, because its anomalies lack their messages.
+        history: needed only for verdicts from before 0.3.0, whose anomalies lack their log messages.
     """
     logged = anomaly.logged or (_quoted(anomaly, history) if history else "")
     return Identity(anomaly.kind, _lasting(logged), anomaly.place or "")

@@ -140,7 +140,7 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str) -> tuple[Path, i
 
 
 def _set_in(value: object) -> object:
-    """Return plain data without the options that are off or empty. An earlier release may not have had them."""
+    """Drop unset and empty options, so that journals from releases without those options still match."""
     plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
     if not isinstance(plain, dict):
         return plain

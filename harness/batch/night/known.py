@@ -22,7 +22,7 @@ _OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
 
 
 class Known(msgspec.Struct, frozen=True):
-    """A kind of anomaly in one version of a system. `note` and `replay` are for people.
+    """A known finding: one kind of anomaly in one version of a system. `note` and `replay` are informational.
 
     The other attributes narrow it to one cause; signatures.Signature describes them.
     """
@@ -40,7 +40,7 @@ class Known(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, str, str]:
-        """Its system, version and kind."""
+        """The (system, version, kind) that identifies the finding."""
         return self.system, self.version, self.kind
 
     @property

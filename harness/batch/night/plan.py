@@ -1,4 +1,4 @@
-"""The file of a night, and the order of its runs. docs/how-to-night.md describes the file."""
+"""Parses a night's TOML file, and schedules its runs; see docs/how-to-night.md."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The whole file. Each table of `runs` has the values of `defaults` for the keys that it lacks."""
+    """A parsed night file. Each table in `runs` inherits missing keys from `defaults`."""
 
     runs: Annotated[tuple[dict[str, object], ...], Meta(min_length=1)]
     defaults: dict[str, object] = {}
@@ -90,12 +90,12 @@ class Series(NamedTuple):
 
 
 def read_toml(path: Path, kind: type[T]) -> T:
-    """Return the content of a night's file, as settings_files.read_toml does."""
+    """Parse a night's TOML file with settings_files.read_toml."""
     return settings_files.read_toml(path, kind, _HINT)
 
 
 def series_of(night: Night, path: Path) -> list[Series]:
-    """Return the series of the night in the file at `path`.
+    """Expand a night's [[runs]] tables into one Series for each combination.
 
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.
@@ -126,7 +126,7 @@ def series_of(night: Night, path: Path) -> list[Series]:
 
 
 def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[RunConfig]:
-    """Yield the runs of a table without systems. The options for clusters in [defaults] do not apply to them."""
+    """Yield the runs of a library or Maelstrom table. Cluster options in [defaults] do not apply to them."""
     if bool(runs.tests) == bool(runs.maelstrom):
         raise UsageError("the table needs exactly one of the keys `systems`, `tests` and `maelstrom`", _HINT)
     if odd := sorted(table.keys() - {"tests", "maelstrom", "seeds", "weight"}):
@@ -159,7 +159,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
 
 
 def _as_typed(option: Option, value: Any, folder: Path) -> Any:
-    """Return a value of the file in `folder` as it would come from the command line."""
+    """Convert a TOML value to its command-line form. Paths are relative to `folder`."""
     if option.kind is dict:
         return {name: str(each) for name, each in msgspec.convert(value, dict[str, str | int | float]).items()}
     if (

@@ -1,4 +1,4 @@
-"""What docs/findings.md says of the shipped systems, as data: published.toml. Hunts and the shipped suite use it."""
+"""Loads published.toml, the known bugs and limits of the built-in systems that docs/findings.md describes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Published(Signature, frozen=True, kw_only=True):
 
 @functools.cache
 def published() -> list[Published]:
-    """Return all entries."""
+    """Return the entries of published.toml."""
     return read_toml(Path(__file__).with_suffix(".toml"), dict[str, list[Published]])["finding"]
 
 

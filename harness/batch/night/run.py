@@ -34,7 +34,7 @@ def run_night(
     scheduler: str = "",
     seconds: float | None = None,
 ) -> Results:
-    """Do a night, or resume it. Its results are written into the store, whatever ends it.
+    """Run or resume a night. Its results are stored even if it fails or is interrupted.
 
     Args:
         store: the folder that keeps the runs.
@@ -133,7 +133,7 @@ def results_of(
     known_file: Path,
     is_finished: bool,
 ) -> Results:
-    """Return the results so far. The rows that are `due` must have been tested."""
+    """Return the results so far. Rows in `due` are reported as untested if they lack usable runs."""
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, sightings, known)
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}

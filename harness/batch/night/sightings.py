@@ -22,7 +22,7 @@ class Sighting(NamedTuple):
     """One anomaly of one run.
 
     Attributes:
-        tags: of the faults that began before it; see Signature.
+        tags: the tags of the faults that began before the anomaly; see Signature.
         entry: the matching known finding; for a new anomaly, the entry that `triage` would add.
     """
 

@@ -74,7 +74,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
-    """Return the nodes that a fault hit, and that said that they lead when it began or while it lasted."""
+    """Return a fault's targets that reported themselves as leader at its start or while it lasted."""
     reported = statuses(history)
     before = {status.node: status for status in reported if status.end_ns <= fault.inject_ns}
     during = (status for status in reported if fault.inject_ns < status.end_ns <= end_ns)

@@ -1,4 +1,4 @@
-"""A case: the settings of a run with its faults, which come once or as a repeated episode. Pure functions."""
+"""The unit of shrinking: a run's settings and faults, which occur once or as a repeated episode."""
 
 from __future__ import annotations
 
@@ -56,12 +56,12 @@ class Case(NamedTuple):
 
     @property
     def is_repeated(self) -> bool:
-        """Whether its faults are an episode."""
+        """Whether the faults repeat as episodes, rather than occurring once."""
         return self.rest_s is not None
 
     @property
     def try_s(self) -> float:
-        """How long one try takes: an episode with its rest, or else the run with its boot."""
+        """The duration of one attempt: an episode and its pause, or else a whole run including its boot."""
         if self.rest_s is None:
             return self.config.time_limit_s + BOOT_S
         return max(step.stop_s for step in self.steps) + self.rest_s
@@ -76,11 +76,11 @@ class Case(NamedTuple):
         return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:
-        """Return the case with other settings."""
+        """Return a copy with the given run settings replaced."""
         return self._replace(config=replace(self.config, **settings))
 
     def having(self, steps: Iterable[Step]) -> Case:
-        """Return the case with other faults."""
+        """Return a copy with its faults replaced."""
         faults = tuple(steps)
         if faults and self.rest_s is not None:
             return Case.repeating(self.config, faults, self.rest_s)
@@ -112,7 +112,7 @@ class Case(NamedTuple):
         return f"{faults or 'no fault'}{often}; {self.sizes()}, {self.config.time_limit_s:g} s"
 
     def sizes(self) -> str:
-        """Return words such as "3 nodes, 20 clients"."""
+        """Describe the case's size, such as "3 nodes, 20 clients"."""
         config = self.config
         sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
         sizes = [amount(config.concurrency, "worker")] if kind_of(config).has_workers else sizes
@@ -124,7 +124,7 @@ class Case(NamedTuple):
         return f"{step.kind} ({aim})" if aim else step.kind
 
     def sentence_of(self, step: Step) -> str:
-        """Return words such as "at 0 s, for 3 s: disk (the leader), trouble full"."""
+        """Describe a fault and its timing, such as "at 0 s, for 3 s: disk (the leader), trouble full"."""
         start = f'at the moment "{step.when.moment}"' if step.when else f"at {step.start_s:g} s"
         told = (f"{name} {plain(step.params[name])}" for name in _TOLD if name in step.params)
         return f"{start}, for {length_s(step):g} s: {', '.join((self.name_of(step), *told))}"
@@ -149,5 +149,5 @@ def length_s(step: Step) -> float:
 
 
 def at(step: Step, start_s: float, stop_s: float) -> Step:
-    """Return a step with other times."""
+    """Return a copy of a fault step with new timing."""
     return replace(step, start_s=round(start_s, 3), stop_s=round(stop_s, 3))

@@ -29,7 +29,7 @@ OP_TIMEOUT_S_MIN: Final = 0.3
 
 
 class Change(NamedTuple):
-    """A smaller case, and words for the difference, such as "with 1 node"."""
+    """A smaller case, with a label for the change, such as "with 1 node"."""
 
     words: str
     case: Case
@@ -167,7 +167,7 @@ def fewer_nodes(case: Case) -> Iterator[Change]:
 
 
 def fewer_workers(case: Case) -> Iterator[Change]:
-    """Yield the run of a library with two workers, and then with half of them."""
+    """Yield a library's case with two workers, and then with half of its workers."""
     for count in (2, case.config.concurrency // 2):
         if 2 <= count < case.config.concurrency:
             yield Change(f"with {count} workers", _moved(case, replace(case.config, nodes=count, concurrency=count)))

@@ -28,19 +28,19 @@ from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.text import progress
 
 EPISODES: Final = "episodes"
-"""The folder of the store with the files of faults that exact runs name."""
+"""The store's subfolder for the fault schedules of exact runs."""
 
 
 def find(
     path: Path, store: Path, log: Callable[[str], None], *, kind: str, seconds: float, executor: ExecutorConfig
 ) -> Path | None:
-    """Return the folder of an exact run with the anomaly of a stored run; None if no run has shown it in time.
+    """Reproduce a stored run's anomaly in the emulator. Return the exact run's folder, or None on timeout.
 
     Args:
         path: the folder of the stored run.
         store: keeps the exact run. The runs that were judged and lack the anomaly are removed.
         log: receives a line for each run.
-        kind: of the anomaly; "" for the run's earliest one.
+        kind: the anomaly to reproduce; "" for the run's earliest one.
         seconds: no run begins after this time; with 0, the search has no end.
         executor: does the runs. With 0 jobs, it does as many at a time as suit this machine.
 
@@ -80,7 +80,7 @@ def find(
 
 
 def for_guest(case: Case) -> list[Case]:
-    """Return the exact forms of a case: first one that suits the guest's speed, then one with all its nodes."""
+    """Return emulator variants of a case: first one scaled to the guest's speed, then one with all nodes."""
     rate = min(case.config.rate or math.inf, EXACT["rate"])
     whole = small = case.changed(exact=True, backend="", hosts="", rate=rate)
     while small.config.nodes > EXACT["nodes"]:
@@ -102,7 +102,7 @@ def _build_guest() -> None:
 
 
 def _possible(guesses: Sequence[Case], episodes: RunFolder, executor: ExecutorConfig) -> list[tuple[RunConfig, Case]]:
-    """Return the run of each guess that the guest can do, with its case. Those with many nodes come last."""
+    """Return the configuration and case of each guess that the emulator supports, large clusters last."""
     if guesses[0].config.subject != CLUSTER:
         raise UsageError("--exact works only for the run of a cluster, not for that of a library or a program")
     cases = {each.key(): each for guess in guesses for each in for_guest(guess)}.values()

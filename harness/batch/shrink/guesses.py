@@ -1,4 +1,4 @@
-"""Reads a failed run, and guesses which faults bring its anomaly back. Pure functions."""
+"""Guesses from a failed run which faults will reproduce its anomaly. Pure functions."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from kingslayer.options.config import Step
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
-"""A fault waits for its event within this margin around the time at which the event came in the failed run."""
+"""How far a trigger event may be from its time in the failed run."""
 RECENT: Final = 6
-"""If one to three faults do not suffice, this many are tried."""
+"""The number of recent faults to try together, if one to three do not reproduce the anomaly."""
 
 
 def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
@@ -82,7 +82,7 @@ class _Reader:
         ]
 
     def beside(self, fault: FaultWindow) -> list[FaultWindow]:
-        """Return a fault with the others of its episode, or else with those that were active at the same time."""
+        """Return a fault and the rest of its episode, or else the faults that overlapped it."""
         if episode := self._steps[fault.fault].episode:
             return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
         return [
@@ -96,7 +96,7 @@ class _Reader:
         return self.faults[: self.faults.index(fault) + 1][-count:]
 
     def harshest(self, since_ns: int) -> list[Case]:
-        """Return a case for each family that came after a time: its first such fault, on all nodes if it can be."""
+        """Return one case per fault family used after a given time, with its first fault on all nodes if possible."""
         firsts: dict[str, FaultWindow] = {}
         for each in self.faults:
             if each.inject_ns >= since_ns:

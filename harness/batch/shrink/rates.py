@@ -6,13 +6,13 @@ import math
 from typing import Final, NamedTuple
 
 ODDS: Final = 9
-"""A candidate is kept or dropped when the odds for that are this high."""
+"""The likelihood ratio at which the sequential test accepts or rejects a candidate."""
 WORSE: Final = 3.5
 """A candidate is bad if its rate is this many times lower than the wanted one."""
 
 
 class Rate(NamedTuple):
-    """In how many tries an anomaly appeared. A try is an episode or a run."""
+    """A hit count and the number of attempts. An attempt is an episode or a run."""
 
     hits: int = 0
     tries: int = 0
@@ -37,7 +37,7 @@ class Rate(NamedTuple):
 
 
 def tries_needed(chance: float, miss: float) -> int:
-    """Return how many tries, each with this chance of a hit, all fail with a probability of at most `miss`."""
+    """Return the number of attempts needed to miss the anomaly with a probability of at most `miss`."""
     return math.ceil(math.log(miss) / math.log(1 - chance))
 
 

@@ -26,7 +26,7 @@ from kingslayer.text.quoting import command_line, python_docstring, python_liter
 WIDTH: Final = 110
 _SCHEDULE: Final = 'schedule=Path(__file__).with_suffix(".toml")'
 _SET_APART: Final = ("workload", "nemesis", "interval", "schedule")
-"""The options that are not plain keywords of the test. Its schedule says when each fault comes."""
+"""The run options that the generated test does not pass as plain keyword arguments."""
 
 
 def name_of(run: str, kind: str) -> str:
@@ -35,10 +35,10 @@ def name_of(run: str, kind: str) -> str:
 
 
 def source(name: str, test: RegressionPlan, header: Sequence[str], to: Path = Path()) -> str:
-    """Return a file for pytest. It expects the faults beside it, in a TOML file with the same name.
+    """Return the source of a pytest file. It reads its faults from a TOML file with the same stem.
 
     Args:
-        name: of the test, and of the file without its suffix.
+        name: the test's name and the file's stem.
         test: what it runs, and how often.
         header: the first lines of the file's docstring.
         to: the file's folder, as the user named it.

@@ -15,7 +15,7 @@ from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.reports.words import amount
 
 MISS_MAX: Final = 0.07
-"""How often a test may pass although the bug is there, at the estimated rate."""
+"""The highest acceptable probability that a regression test misses the bug."""
 MISS: Final = 0.01
 TEST_S: Final = 72.0
 """The time budget within which a test gets extra tries, to lower its chance of a miss to MISS."""
@@ -116,7 +116,7 @@ def _trigger(case: Case) -> Iterator[str]:
 
 
 def _needless(failed: Case, case: Case) -> Iterator[str]:
-    """Yield what the failed run had, and the case lacks."""
+    """Yield descriptions of what shrinking removed from the failed run."""
     old, new = failed.config, case.config
     kinds = {step.kind for step in case.steps}
     yield from dict.fromkeys(step.kind for step in failed.steps if step.kind not in kinds)

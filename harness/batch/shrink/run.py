@@ -114,7 +114,7 @@ def shrink(
 
 
 def read_failure(path: Path, kind: str | Identity, warn: Callable[[str], None]) -> Failure:
-    """Return a stored run with its earliest anomaly of a kind. It takes and raises what `shrink` does.
+    """Load a stored run, and find its earliest anomaly of a kind. See `shrink` for arguments and errors.
 
     The run is judged again, because the release that stored it may have had other names for its anomalies.
     """

@@ -13,16 +13,16 @@ from kingslayer.harness.batch.shrink.rates import Rate, decide
 FIND_SHARE: Final = 0.45
 RAISE_SHARE: Final = 0.55
 REMOVE_SHARE: Final = 0.8
-"""Each step ends when this share of the time is used. Until the anomaly has come back, the first step has all of it."""
+"""The fractions of the time budget at which the phases end. Reproducing the anomaly may use the whole budget."""
 HIGH: Final = 0.35
 """A hit rate that is high enough, so the search stops trying to raise it."""
 WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
 """The bounds of the rate that a smaller case must keep."""
 RUNS_MAX: Final = 8
-"""At most this many runs decide on a smaller case."""
+"""The maximum number of runs to accept or reject a smaller case."""
 FINAL_RUNS: Final = 10
-"""This many new runs measure the result. The rates of the search are too high, because it prefers lucky cases."""
+"""The number of fresh runs that measure the final case. Rates from the search are biased towards lucky cases."""
 _RARE: Final = "the anomaly appears rarely or never"
 _NO_VERDICT: Final = "a fixed system might not get a verdict"
 
@@ -55,7 +55,7 @@ class Tally(NamedTuple):
         return self.runs.tries + self.failures
 
     def plus(self, more: Tally) -> Tally:
-        """Return the tally of the runs of both."""
+        """Return the sum of two tallies."""
         return Tally(
             self.tries.plus(more.tries),
             self.runs.plus(more.runs),
@@ -68,7 +68,7 @@ class Tally(NamedTuple):
 
 
 class Trials(Protocol):
-    """Does the runs of a search, `jobs` at a time."""
+    """Executes the shrinker's trial runs, `jobs` at a time."""
 
     jobs: int
 
@@ -76,14 +76,14 @@ class Trials(Protocol):
         """Return whether a case can be run."""
 
     def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, Tally]]:
-        """Execute one run of each case, and yield what it has shown. No run begins when the time is over."""
+        """Run each case once, and yield its tally. No run starts after the time budget is spent."""
 
     def used(self) -> float:
-        """Return the share of the time that is over."""
+        """Return the fraction of the time budget that is spent."""
 
 
 def is_small(case: Case) -> bool:
-    """Return whether a case has no fault, or repeats a few."""
+    """Return whether a case has no faults, or is a repeated episode of only a few."""
     return not case.steps or (case.is_repeated and len(case.steps) <= FAULTS_FEW)
 
 
@@ -91,7 +91,6 @@ class Shrinker:
     """Shrinks one failed run. Its attributes always hold the best result so far, so it can be interrupted.
 
     Args:
-        trials: does the runs.
         log: receives a line for each step and each decision.
 
     Attributes:
@@ -111,11 +110,11 @@ class Shrinker:
         self._wanted = {False: WANTED_MIN, True: WANTED_MIN}
 
     def tally(self, case: Case) -> Tally:
-        """Return what all runs of a case have shown."""
+        """Return the accumulated results of a case's runs."""
         return self._tallies.get(case.key(), Tally())
 
     def shrink(self, guesses: Sequence[Case]) -> None:
-        """Do all steps, beginning with these cases."""
+        """Run all phases of shrinking, starting from these cases."""
         self._find(guesses)
         if self.kept:
             self._raise()

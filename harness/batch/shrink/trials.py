@@ -33,23 +33,23 @@ from kingslayer.options.limits import cut
 
 WHY_CHARS_MAX: Final = 80
 OK_MIN: Final = 50
-"""A case keeps this many successful operations. With the fix, a smaller run might have too few for a verdict."""
+"""The minimum number of successful operations, so that the test still gets a verdict once the bug is fixed."""
 
 
 class Goal(NamedTuple):
-    """What a run must show: this anomaly, beside at least `ok_min` successful operations."""
+    """The success criterion of a trial: this anomaly, and at least `ok_min` successful operations."""
 
     identity: Identity
     ok_min: int
 
     def onsets(self, summary: Summary, history: History) -> list[Onset]:
-        """Return when the anomaly began in a run, the earliest time first."""
+        """Return the onset of each occurrence of the anomaly in a run, earliest first."""
         same = (anomaly for anomaly in summary.anomalies if self.identity.matches(identity_of(anomaly, history)))
         return sorted((onset(each, history) for each in same), key=lambda each: each.wrong_ns)
 
 
 class Budget(NamedTuple):
-    """A length of time that begins at a value of `time.monotonic`."""
+    """A time budget, with its start by `time.monotonic`."""
 
     start_s: float
     seconds: float
@@ -61,7 +61,7 @@ class Budget(NamedTuple):
 
 
 def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
-    """Return what one run of a case has shown.
+    """Count the hits and misses in one run of a case.
 
     Many checkers report only the first anomaly of a key or a node, and some anomalies end the cluster. So the episodes
     after the last one with the anomaly do not count as misses.
@@ -115,7 +115,7 @@ class PoolTrials:
         self.done = Tally()
 
     def used(self) -> float:
-        """Return the share of the budget that is over."""
+        """Return the fraction of the time budget that is spent."""
         return (time.monotonic() - self._budget.start_s) / self._budget.seconds
 
     def is_possible(self, case: Case) -> bool:
@@ -179,7 +179,7 @@ _HINT: Final = "replay the stored run, or try fewer --jobs"
 
 
 def line_of(case: Case, tally: Tally, summary: Summary) -> str:
-    """Return the line that tells what one run of a case has shown."""
+    """Return the progress line for one trial run."""
     return f"{_result(tally, summary):<9} {case}{_others(tally, summary)}"
 
 
@@ -190,7 +190,7 @@ def _result(tally: Tally, summary: Summary) -> str:
 
 
 def _others(tally: Tally, summary: Summary) -> str:
-    """Return the end of a run's line: what it showed in place of the anomaly."""
+    """Return a suffix for the progress line that says what the run found instead of the anomaly."""
     if tally.runs.hits:
         return ""
     kinds = ", ".join(dict.fromkeys(anomaly.kind for anomaly in summary.anomalies))
