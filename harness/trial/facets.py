@@ -79,13 +79,14 @@ async def _try_cas(calls: Calls, one: Any) -> None:
 async def try_lock(calls: Calls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
     one, two = await calls.open(make), await calls.open(make)
-    grant = await use_lock(_CheckingCaller(calls, one), calls.key, TTL_S)
+    grant = await use_lock(_CheckingCaller(calls, one), calls.key, TTL_S, waits=True)
     await calls.expect("is_held", one, grant, returns=False, after="after the lock was given back")
-    other = await calls.call("acquire", two, calls.key, TTL_S)
-    calls.require("acquire", other.id != grant.id, f"gave two clients the same id {grant.id!r}")
+    take = "try_acquire" if calls.has("try_acquire") else "acquire"
+    other = await calls.call(take, two, calls.key, TTL_S)
+    calls.require(take, other.id != grant.id, f"gave two clients the same id {grant.id!r}")
     if grant.token is not None:
         grew = other.token is not None and other.token > grant.token
-        calls.require("acquire", grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
+        calls.require(take, grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
     if calls.has("try_acquire"):
         await calls.refuse("try_acquire", one, calls.key, TTL_S, because="another client held the lock")
     await calls.call("release", two, other)

@@ -85,10 +85,11 @@ async def _read_back(call: Call, key: str, written: int) -> None:
     raise _NeverRead("the read does not find a key that was just written")
 
 
-async def use_lock(call: Caller, key: str, ttl_s: float = 0) -> Grant:
-    """Acquire a free lock, extend it and release it. Return the grant."""
+async def use_lock(call: Caller, key: str, ttl_s: float = 0, *, waits: bool = False) -> Grant:
+    """Acquire a lock, extend it and release it. Return the grant. With `waits`, use the blocking `acquire`."""
     ttl_s = ttl_s or call.features.ttl_s or TTL_S
-    grant: Grant = await call("try_acquire" if "try_acquire" in call.features else "acquire", key, ttl_s)
+    take = "try_acquire" if "try_acquire" in call.features and not waits else "acquire"
+    grant: Grant = await call(take, key, ttl_s)
     await call.expect("is_held", grant, returns=True, after="for a new grant")
     await call.expect("extend", grant, ttl_s, returns=True, after="for a new grant")
     await call.expect("release", grant, returns=True, after="for a valid grant")
@@ -97,7 +98,8 @@ async def use_lock(call: Caller, key: str, ttl_s: float = 0) -> Grant:
 
 async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
     """Win a new election as the candidate "one", renew the leadership and resign. Return the leadership."""
-    await call.expect("leader", key, returns=None, after="before the first campaign")
+    if "leader" in call.features:
+        await call("leader", key)
     won: Leadership = await call("campaign", key, "one", ttl_s or call.features.ttl_s or TTL_S)
     await call.expect("leader", key, returns=won, after="while it led")
     await call.expect("renew", key, won, returns=True, after="while it led")

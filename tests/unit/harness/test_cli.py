@@ -337,7 +337,7 @@ def test_try_tells_the_mistakes_of_a_system(kingslayer: Kingslayer) -> None:
     good = kingslayer("try", "memory")
     assert good.code == 0
     assert gives(good.out.splitlines()[-1], "no mistake")
-    assert "lock\n  ok     open, try_acquire, is_held, extend, release, acquire, close" in good.out
+    assert "lock\n  ok     open, acquire, is_held, extend, release, try_acquire, close" in good.out
     assert kingslayer("try", "memory", "--option", "colour=red").code == 2
 
 
