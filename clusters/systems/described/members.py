@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from kingslayer.api.errors import ClusterError, OpError, UsageError, unreadable
-from kingslayer.api.nodes import Node
+from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import shown
 from kingslayer.clusters.systems.described.steps import Question, Step, step_of
@@ -21,7 +21,7 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_TIMEOUT_S, POLL_S, erase
 from kingslayer.clusters.systems.shared.server import LOG, log_tail
 
-KEPT: Final = (LOG, "lost+found", ".kingslayer-canary")
+KEPT: Final = (LOG, assertions_file("*"), "lost+found", ".kingslayer-canary")
 """The files that are kept when a removed member's data is erased."""
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import subprocess
 from types import SimpleNamespace
 
 import pytest
 
 from kingslayer.api.errors import ClientError, ClusterError, UsageError
+from kingslayer.api.nodes import assertions_file
 from kingslayer.api.protocols import CanBeDamaged, HasAdministration, HasDigest, HasMembership, HasUpgrades, NodeDigest
 from kingslayer.clusters.systems.described import members
 from kingslayer.harness.subjects.cluster.registry import make_system
@@ -147,3 +149,19 @@ def test_an_upgraded_node_starts_the_next_version(said, version, tmp_path):
     asyncio.run(system.start(node))
     assert [line.split()[1] for line in node.done.read_text().splitlines()] == ["1.1", "1.10"]
     assert asyncio.run(system.running_version(node)) == version
+
+
+def test_a_removed_member_keeps_its_log_and_its_assertions(tmp_path):
+    """An assertion that failed before the removal must still make the run invalid."""
+
+    class OnDisk(Node):
+        async def run(self, argv):
+            return subprocess.run(argv, check=False).returncode, ""
+
+    system, node, folder = described(tmp_path, MEMBERS), OnDisk(tmp_path), tmp_path / "node"
+    node.folder, evidence = str(folder), {members.LOG, assertions_file(1), assertions_file(12)}
+    folder.mkdir()
+    for name in (*evidence, "data.jsonl"):
+        (folder / name).touch()
+    asyncio.run(system.remove(node))
+    assert {path.name for path in folder.iterdir()} == evidence
