@@ -62,6 +62,8 @@ async def _move_leader(
 ) -> dict[str, Any]:
     """Transfer leadership to `node`, or away from it if it is the leader, and wait for the new leader."""
     nodes = [node, *(other for other in system.nodes if other is not node)]
+    if len(nodes) == 1:
+        raise OSError("there is no other node to transfer the leadership to")
     if (leader := await _leader(status, nodes)) is None:
         raise OSError("there is no leader to transfer the leadership from")
     successor = next(other for other in nodes if other is not leader)

@@ -165,3 +165,11 @@ def test_a_removed_member_keeps_its_log_and_its_assertions(tmp_path):
         (folder / name).touch()
     asyncio.run(system.remove(node))
     assert {path.name for path in folder.iterdir()} == evidence
+
+
+def test_a_single_node_cannot_transfer_its_leadership(tmp_path):
+    """The action fails with a reason, like any other that the cluster cannot do."""
+    system = described(tmp_path, SERVER + ADMIN)
+    system.nodes = NODES[:1]
+    with pytest.raises(OSError, match="no other node"):
+        asyncio.run(system.actions["move-leader"](system, NODES[0]))
