@@ -71,7 +71,7 @@ class _Spares:
 
     def seen(self, names: set[str]) -> None:
         """Mark the spares in a member list as present."""
-        for name in self._asked & names:
+        for name in sorted(self._asked & names):  # a replay must not depend on the order of a set
             self.came(name)
 
 

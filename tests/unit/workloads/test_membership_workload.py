@@ -15,7 +15,7 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite
 from kingslayer.api.facets import Member
 from kingslayer.generator import Context, Wait
 from kingslayer.history.op import Call
-from kingslayer.workloads.membership import MembershipWorkload
+from kingslayer.workloads.membership import MembershipWorkload, _Spares
 
 
 class Scripted:
@@ -178,3 +178,13 @@ def test_both_facets_are_opened_and_closed() -> None:
         assert second.open_count == 0
 
     asyncio.run(main())
+
+
+def test_listed_spares_leave_in_a_fixed_order() -> None:
+    """The order of a set of strings differs between processes, and a seed must give the same run in all of them."""
+    spares = _Spares()
+    names = [spares.new() for _ in range(9)]
+    spares.seen(set(names))
+    for name in names:
+        assert spares.oldest() == name
+        spares.went(name)
