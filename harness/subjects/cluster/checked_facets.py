@@ -162,7 +162,7 @@ async def _with_plain_errors(answer: Awaitable[T], nodes: Collection[Node]) -> T
 
 
 def _words(expected: Any) -> str:
-    return expected.__name__ if isinstance(expected, type) else re.sub(r"kingslayer\.\w+\.", "", str(expected))
+    return expected.__name__ if isinstance(expected, type) else re.sub(r"(\w+\.)+", "", str(expected))
 
 
 class _Stream:
