@@ -121,7 +121,7 @@ class ElectionWorkload(HoldingWorkload):
         self._numbers = itertools.count(1)
         canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
         self.traits = self._traits(("campaign",), canary, self._keys)
-        self._pace_s = self.usual_ttl_s if self._never_expires else self.ttl_s
+        self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
 
     def client(self, facet: Election) -> Client:
         """Return a client of one election facet."""

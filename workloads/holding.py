@@ -182,11 +182,11 @@ class HoldingWorkload(ABC):
         self.features = features = features_in(options)
         self.ttl_s = features.ttl_s or seconds_option(options, "ttl_s", self.usual_ttl_s)
         self.guarded = Guarded()
-        self._never_expires = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
+        self._is_long_lived = not features.expires or (features.ttl_s or 0) > LONG_TTL_S
         self._lasting = LastingKeys()
 
     def _tracked(self, client: Client) -> Client:
-        return OrphanTracker(client, self._lasting) if self._never_expires else client
+        return OrphanTracker(client, self._lasting) if self._is_long_lived else client
 
     def _supported(self, *operations: str) -> list[str]:
         """Filter out the operations that the service does not support."""
@@ -224,7 +224,7 @@ class HoldingWorkload(ABC):
         """Yield a holder's operations: it releases early, renews, overstays, freezes or abandons the hold."""
         renewing = self._renewing if self._supported(self.renewal) else self._briefly
         ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
-        if self._never_expires:
+        if self._is_long_lived:
             ways, ttl_s = (self._briefly,) * 7 + (renewing, self._too_long), 1.0
         yield from random.choice(ways)(random, key, ttl_s)
 

@@ -144,7 +144,7 @@ class LockWorkload(HoldingWorkload):
             self._final_keys(self._keys + self._hot_keys, has_one=has_one), tries
         )
         if (
-            self._never_expires
+            self._is_long_lived
             and "connection" in self.features.endings
             and "try_acquire" in self.features
             and not has_one
@@ -154,7 +154,7 @@ class LockWorkload(HoldingWorkload):
 
     def checkers(self) -> Sequence[Checker]:
         """Check the locks, the leases that they depend on, and that no lock is stuck."""
-        freed_s = 0.0 if self._never_expires else self.ttl_s + self.late_s
+        freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
         free = Liveness((self._take,), max(STUCK_S, freed_s), exclusive=("acquire", "try_acquire"))
         return (
             MutualExclusion(self.features),

@@ -115,7 +115,7 @@ class LocalExecutor:
         return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
 
     def _outcome(self, config: RunConfig, runner: Child | Rerun | Warm, end_s: float) -> Outcome:
-        """Wait for a run. After `stop`, a run that does not react is an error.
+        """Wait for a run's outcome. If the run ignores `stop`, its outcome is an error.
 
         Raises:
             TimeoutError: the run is still active at `end_s`.

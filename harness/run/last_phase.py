@@ -23,7 +23,7 @@ PROGRESS_MAX_NS: Final = 300 * SECOND_NS
 
 @dataclass(frozen=True, slots=True)
 class LastPhase(Generator):
-    """Runs `inner` for `usual_ns`, or up to `longest_ns` for a worker that is still retrying a failed call.
+    """Limits the final operations to `usual_ns`, or to `longest_ns` for a worker that is retrying a failed call.
 
     Both times count from the last success on a new key, so a slow cluster has all its keys read. A worker whose call
     is overdue tries it alone: the other workers wait until it has succeeded, or has failed on every node.

@@ -179,8 +179,8 @@ def with_seed(config: RunConfig, seed: int) -> RunConfig:
 def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:
     """Yield the runs, with the seeds from `seed` on.
 
-    Each series gets one run first. From then on, the numbers of their runs are in proportion to their weights, whenever
-    the night ends. This is stride scheduling (Waldspurger and Weihl, 1995).
+    Each series gets one run first. After that, stride scheduling (Waldspurger and Weihl, 1995) keeps each series' share
+    of the runs proportional to its weight at all times.
     """
 
     def turns(one: Series) -> Iterator[tuple[float, RunConfig]]:
