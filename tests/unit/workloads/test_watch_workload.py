@@ -208,7 +208,7 @@ def test_where_watches_only_begin_now_no_other_start_is_asked_for_again() -> Non
     after = [call for _, call in asked(workload.generator(), 1000)]
     assert {call.value["start"] for call in after if call.f == "watch"} == {None}
     assert {call.f for call in after} == {"put", "delete", "watch", "revision"}
-    last = [workload._last(prefix) for prefix in PREFIXES]
+    last = [workload._final_watch(prefix) for prefix in PREFIXES]
     assert [call.value["start"] for call in last] == [None] * 3
     assert all("until" not in call.value for call in last)
 
@@ -220,9 +220,9 @@ def test_a_service_that_drops_changes_by_itself_is_asked_for_no_compaction(refus
     done(Scripted(), Call("revision"), workload)
     with pytest.raises(Definite):
         done(Scripted(failure=Definite("too old", observed={"from": 3})), refused, workload)
-    assert workload._last("a/").value["start"] == 3
+    assert workload._final_watch("a/").value["start"] == 3
     assert "compact" not in {call.f for _, call in asked(workload.generator(), 1000)}
-    assert workload._last("a/").value["start"] == 100 - KEPT
+    assert workload._final_watch("a/").value["start"] == 100 - KEPT
 
 
 def test_a_value_that_is_not_told_is_left_out() -> None:
