@@ -99,7 +99,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         },
         small={"settings": SMALL},
         available=True,
-        leader_lines=(r" became leader at term (?P<term>\d+)",),
+        leader_lines=(r" became leader\sat term (?P<term>\d+)",),
         log_excuses=(
             f"^panic: ({_LOGGED})",
             "error validating peerURLs",
