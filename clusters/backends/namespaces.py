@@ -39,21 +39,29 @@ class StepFailed(Exception):
 def enter() -> None:
     """Move this process, and the processes that it will start, into a new network namespace.
 
-    Without CAP_SYS_ADMIN, it enters a new user namespace first. There this user keeps its uid and its files, and has
-    every capability. The kernel allows that only while the process has one thread.
+    Raises:
+        StepFailed: a step is not allowed here.
+    """
+    gain_capabilities()
+    unshare(CLONE_NEWNET, "a network namespace")
+    tool(["ip", "link", "set", "lo", "up"])
+
+
+def gain_capabilities() -> None:
+    """Enter a new user namespace, unless this process has CAP_SYS_ADMIN. The process keeps its network.
+
+    There this user keeps its uid and its files, and has every capability. The kernel allows that only while the process
+    has one thread.
 
     Raises:
         StepFailed: a step is not allowed here.
     """
-    if effective_capabilities() >> CAP_SYS_ADMIN & 1:
-        unshare(CLONE_NEWNET, "a network namespace")
-    else:
+    if not effective_capabilities() >> CAP_SYS_ADMIN & 1:
         end_idle_threads()
         uid, gid = os.getuid(), os.getgid()
-        unshare(CLONE_NEWUSER | CLONE_NEWNET, "a user namespace")
+        unshare(CLONE_NEWUSER, "a user namespace")
         write_maps(uid, gid)
         keep_capabilities()
-    tool(["ip", "link", "set", "lo", "up"])
 
 
 def end_idle_threads() -> None:

@@ -7,6 +7,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -62,7 +63,7 @@ class LocalExecutor:
     ) -> None:
         self.is_stopped = False
         self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
-        self._busy: set[subprocess.Popen[bytes]] = set()
+        self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
         self._reuses = reuses
         self._idle: list[Warm] = []
         self._choosing = threading.Lock()
@@ -103,7 +104,7 @@ class LocalExecutor:
     def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
         factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
         start_s, limit_s = time.monotonic(), OUTER_S + factor * config.time_limit_s
-        self._busy.add(runner.process)
+        self._busy[runner.process] = config
         try:
             if self.is_stopped:  # since the check in `run`
                 runner.process.send_signal(signal.SIGINT)
@@ -111,7 +112,7 @@ class LocalExecutor:
         except TimeoutError:
             outcome = _ended(config, runner, f"the run did not end within {limit_s:g} s")
         finally:
-            self._busy.discard(runner.process)
+            del self._busy[runner.process]
         return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
 
     def _outcome(self, config: RunConfig, runner: Child | Rerun | Warm, end_s: float) -> Outcome:
@@ -136,10 +137,17 @@ class LocalExecutor:
         for process in tuple(self._busy):
             process.send_signal(number)
 
+    def interrupt(self, config: RunConfig) -> None:
+        """End one run early, as Ctrl-C would."""
+        for process, running in tuple(self._busy.items()):
+            if running == config:
+                process.send_signal(signal.SIGINT)
+
     def close(self) -> None:
-        """Shut down the reusable worker processes."""
-        while self._idle:
-            self._idle.pop().close()
+        """End the warm processes."""
+        with ThreadPoolExecutor() as threads:
+            [*threads.map(Warm.close, self._idle)]
+        self._idle.clear()
 
 
 def _ended(config: RunConfig, runner: Child | Rerun | Warm, why: str) -> Outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.history.causes import Cause, Problem
+from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 
@@ -25,6 +27,7 @@ class Outcome(msgspec.Struct, frozen=True):
         processor_s: the CPU time of its process tree, without servers in containers or on other hosts.
         is_refused: the run is not possible as configured. The error of the summary says why.
         others: if a test did several runs, `summary` is the worst. These have an anomaly or a crashed checker, too.
+        warnings: what a run that gave no verdict has said, such as where the logs of a failed boot are.
     """
 
     config: RunConfig
@@ -35,6 +38,7 @@ class Outcome(msgspec.Struct, frozen=True):
     faults: str = ""
     processor_s: float = 0.0
     others: tuple[Summary, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @classmethod
     def of_error(cls, config: RunConfig, error: str) -> Outcome:
@@ -49,6 +53,21 @@ class Outcome(msgspec.Struct, frozen=True):
         summary = replace(self.summary, store=str(folder.path))
         folder.write_json(VERDICT, summary)
         return replace(self, summary=summary)
+
+    def without_files(self) -> Outcome:
+        """Delete the folder of the run, and return the outcome without it."""
+        if self.summary.store:
+            folder = Path(self.summary.store)
+            shutil.rmtree(folder, ignore_errors=True)
+            if not (latest := folder.parents[1] / "latest").exists():
+                latest.unlink(missing_ok=True)
+        return replace(self, summary=replace(self.summary, store=None))
+
+    def had_stall(self) -> bool:
+        """Return whether the harness or a node stalled during the run."""
+        with suppress(HistoryError):  # a run that did not boot has no history
+            return bool(self.summary.store and stalls(RunFolder(Path(self.summary.store)).history()))
+        return False
 
     def require_possible(self) -> Outcome:
         """Return this outcome, unless the run was refused.

@@ -86,10 +86,10 @@ class Warm:
         if not self._connection.poll(timeout_s):
             raise TimeoutError
         try:
-            summary, is_refused, cpu_s = self._connection.recv()
+            summary, is_refused, warnings, cpu_s = self._connection.recv()
         except (EOFError, OSError):
             return Outcome.of_error(self._config, f"the process of the run ended with code {self.process.wait()}")
-        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(cpu_s, 2))
+        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(cpu_s, 2), warnings=warnings)
 
     def close(self) -> None:
         """Stop the process, after giving it time to remove its machines."""
@@ -121,9 +121,10 @@ def serve(descriptor: int, parent_pid: int) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         before_s = 0.0
         while True:
-            summary, is_refused = runs.run(*connection.recv())
+            config, store = connection.recv()
+            summary, is_refused = runs.run(config, store)
             now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
-            connection.send((summary, is_refused, now_s - before_s))
+            connection.send((summary, is_refused, () if summary.store else tuple(runs.warnings), now_s - before_s))
             before_s = now_s
     end()
 
@@ -134,9 +135,11 @@ class _Runs:
     def __init__(self) -> None:
         self._scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
         self.cluster: StandingCluster | None = None
+        self.warnings: list[str] = []
 
     def run(self, config: RunConfig, store: Path | None) -> tuple[Summary, bool]:
         """Return the summary of a run, and whether it was refused."""
+        self.warnings.clear()
         try:
             if store is None:
                 self._scratch.mkdir(0o700)
@@ -144,7 +147,8 @@ class _Runs:
             if is_simulated(config):
                 return session.run(config, folder, Quiet(), has_report=store is not None).summary, False
             if self.cluster is None:
-                self.cluster = StandingCluster(session.Session.open(config, Quiet()), config, folder, Quiet(), None)
+                observer = Quiet(self.warnings.append)
+                self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, None)
             return self.cluster.run(config, erases=True).summary, False
         except Exception as error:  # the replay line shows it in full
             return Summary.of_problem(problem_of(error, with_hint=True), config.seed), isinstance(error, UsageError)

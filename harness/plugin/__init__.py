@@ -3,8 +3,8 @@
 Every session of pytest loads this module, so it imports only pytest and the declaration of the options. The other
 modules of this package are loaded when `--cluster` is given.
 
-- The netns backend must be entered before the process has a thread or an event loop. So `pytest_configure` opens the
-  session before it does anything else.
+- The netns backend needs a user namespace before the process has a thread. So `pytest_configure` opens the session
+  before it does anything else.
 - Each worker of pytest-xdist reads the command line again. So the controller passes on the seed that it has drawn.
 """
 
@@ -13,9 +13,7 @@ from __future__ import annotations
 import argparse
 import functools
 import os
-from collections.abc import Callable, Generator, Iterator, Sequence
-from importlib import resources
-from pathlib import Path
+from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -25,6 +23,7 @@ from kingslayer.harness.plugin import options
 if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
     from kingslayer.harness.containers.api import Containers
+    from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
     from kingslayer.harness.subjects.cluster.standing import StandingCluster
 
@@ -35,6 +34,7 @@ SCENARIO: Final = ("each_workload", "each_scenario")
 """A test with both of these arguments runs once for each scenario and each workload that can see its mistake."""
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
+_PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
 _SEED: Final = "kingslayer_seed"
 
 
@@ -59,8 +59,11 @@ def pytest_configure(config: pytest.Config) -> None:
     """With `--cluster`, choose the system and the backend. The machines start when the first test needs them."""
     if config.option.help or config.option.version or not options.value(config, "--cluster"):
         return
+    from kingslayer.harness.plugin.collection import Collection, NeverEmpty
     from kingslayer.harness.plugin.described import DescribedWorkers, has_workers
+    from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import open_session
+    from kingslayer.harness.plugin.summary import SessionSummary
 
     if has_workers(config):
         config.pluginmanager.register(workers := DescribedWorkers(config), "kingslayer-workers")
@@ -71,21 +74,13 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_SESSION] = session
     config.add_cleanup(session.close)
     config.pluginmanager.register(session, "kingslayer-session")
-    _choose_paths(config)
-
-
-def _choose_paths(config: pytest.Config) -> None:
-    """Select the tests of `cluster_testpaths` where the command line names no path.
-
-    Without them, a described system gets the shipped suite as well, so that it needs no Python.
-    """
-    if config.args_source is pytest.Config.ArgsSource.ARGS:
-        return
-    paths: Sequence[Path] = config.getini("cluster_testpaths")
-    if paths:
+    config.stash[_PACING] = Pacing(session, config)
+    for plugin in (Collection(session), config.stash[_PACING], SessionSummary()):
+        config.pluginmanager.register(plugin)
+    if config.option.cluster:
+        config.pluginmanager.register(NeverEmpty(session))
+    if config.args_source is not pytest.Config.ArgsSource.ARGS and (paths := config.getini("cluster_testpaths")):
         config.args[:] = map(str, paths)
-    elif ".toml" in options.system(config):
-        config.args.append(str(resources.files("kingslayer.workloads") / "suite.py"))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -107,7 +102,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     elif names is SCENARIO:
         metafunc.parametrize(names, session.scenario_cases())
     else:
-        cases = session.cases()
+        cases = session.cases(metafunc.definition.nodeid)
         metafunc.parametrize(EACH, list(cases.values()), ids=list(cases))
 
 
@@ -173,6 +168,10 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     config: pytest.Config = request.config
     if (session := config.stash.get(_SESSION, None)) is None:
         return functools.partial(_without_cluster, request)
+    from kingslayer.harness.plugin.shipped import is_shipped
+
+    if is_shipped(request.node):
+        return config.stash[_PACING].runner(request)
     if session.has_machines or "cluster" in request.fixturenames:
         request.getfixturevalue("cluster")
     return session.runner(request.node)

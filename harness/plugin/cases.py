@@ -6,34 +6,53 @@ A case has a name, which becomes part of the test's id, a workload, and the fami
 from __future__ import annotations
 
 import itertools
-import math
 from collections.abc import Sequence
 from random import Random
 from typing import Final
 
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.schedule.run_plan import CONNECTIONS
+
 MIX_SIZE: Final = 3
-"""Families of faults in one run. More of them would leave each too little time."""
+"""A run has at least this many families of faults, if there are so many."""
+CORE_WORKLOADS: Final = ("register", "lock", "election", "task-claim")
+CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
+BEST_FIRST: Final = (
+    *("register", "lock", "task-claim", "election", "blackout", "old-leader-returns", "leader-in-minority"),
+    *("commit-answer-lost", "pause-between-queries", "replica-clock-is-wrong", "follower-needs-snapshot", "dense"),
+    *("slow-takeover", "leader-wakes-alone", "late-messages", "wrong-clocks", "split-votes", "successor-dies"),
+    *("leases-under-pauses", "leases-change-hands", "damaged-log", "watch", "voter-loses-power"),
+)
+"""The order under a time budget: the core workloads, and then what finds the most deliberate bugs (docs/bugs.md)."""
 
 Cases = dict[str, tuple[str, str]]
 
 
 def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases:
-    """Return one case for each workload, with a mix of faults that depends on the seed.
+    """Return one case for each workload, so that the cases together inject every family.
 
-    The families are shuffled, and the workloads take them in turn, as players are dealt cards. So one session injects
-    every family, and other seeds combine them with other workloads.
-
-    Args:
-        workloads: names of the workloads.
-        families: names of the families of faults; none for runs without faults.
-        seed: of the session.
+    Each core workload gets all core families. The other families are dealt to the other workloads, or to the core ones
+    if there are no others. That does not depend on the seed, so it also holds for shards with different seeds. The seed
+    only fills up the small mixes.
     """
-    if not workloads:
-        return {}
-    pack = Random(f"mixes-{seed}").sample(families, len(families))  # noqa: S311 - reproducible, not secret
-    size = min(len(pack), max(MIX_SIZE, math.ceil(len(pack) / len(workloads))))
-    turns = itertools.cycle(pack)
-    return {name: (name, ",".join(itertools.islice(turns, size)) or "none") for name in workloads}
+    core = [name for name in workloads if name in CORE_WORKLOADS]
+    basic = [name for name in families if core and name in CORE_FAMILIES]
+    dealt = {name: [*basic] if name in core else [] for name in workloads}
+    takers = itertools.cycle([name for name in workloads if name not in core] or core)
+    for family, taker in zip((name for name in families if name not in basic), takers, strict=False):
+        dealt[taker].append(family)
+    random = Random(f"mixes-{seed}")  # noqa: S311 - reproducible, not secret
+    for mix in dealt.values():
+        others = [name for name in random.sample(families, len(families)) if name not in mix]
+        mix += others[: max(0, MIX_SIZE - len(mix))]
+    return {name: (name, ",".join(mix) or "none") for name, mix in dealt.items()}
+
+
+def on_request(workload: str, families: Sequence[str]) -> Cases:
+    """Return cases for families that mixes leave out. Those of connections share a run; the others get one each."""
+    relayed = [name for name in families if FAMILIES[name].needs_relays]
+    found = {name: (workload, name) for name in families if name not in relayed}
+    return found | ({CONNECTIONS: (workload, ",".join(relayed))} if relayed else {})
 
 
 def matrix(workloads: Sequence[str], families: Sequence[str]) -> Cases:

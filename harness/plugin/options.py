@@ -19,12 +19,26 @@ _HELP: Final = {
     "--cluster": ("N", "Start a cluster of N nodes. Without this option, tests that need a cluster are skipped."),
     "--cluster-system": ("NAME", f"etcd, etcd:3.5.1, FILE.toml or module:Class. A {DESCRIPTION} here is the default."),
     "--cluster-store": ("DIR", "The folder that keeps the runs."),
+    "--cluster-budget": ("TIME", "The time for the suite, such as 2m or 1h. What is left of it goes to further seeds."),
+    "--cluster-jobs": ("N", "How many clusters the suite runs side by side. Default: as many as the machine sustains."),
 }
 _ALIASES: Final = {each.pytest_flag: [f"--cluster-{each.alias}"] for each in _OF_RUNS.values() if each.alias}
 _SWITCHES: Final = {each.pytest_flag for each in _OF_RUNS.values() if each.kind is bool}
 _SWITCH: Final = {"action": "store_const", "const": "true"}
 _DEFAULTS: Final = {"--cluster-system": "etcd", "--cluster-time-limit": "10", "--cluster-store": "store"}
-_MATRIX: Final = "Run each workload under each family of faults alone, and without faults."
+_LISTS: Final = {option.pytest_flag for option in _OF_RUNS.values() if option.kind in (tuple, dict)}
+_MODES: Final = {
+    "--cluster-matrix": "Run each workload under each family of faults alone, and without faults.",
+    "--cluster-strict": "Fail a test of the suite that missed its situation, instead of skipping it.",
+}
+
+
+class _AddUp(argparse.Action):
+    """Joins the values of a repeated option with commas."""
+
+    def __call__(self, parser: object, namespace: object, values: Any, option_string: str | None = None) -> None:
+        before = getattr(namespace, self.dest, None)
+        setattr(namespace, self.dest, f"{before},{values}" if before else values)
 
 
 def declare(parser: pytest.Parser) -> None:
@@ -34,13 +48,16 @@ def declare(parser: pytest.Parser) -> None:
         for flag, (metavar, text) in _HELP.items():
             default = f" Default: {_DEFAULTS[flag]}." if flag in _DEFAULTS else ""
             shape: dict[str, Any] = _SWITCH if flag in _SWITCHES else {"metavar": metavar}
+            if flag in _LISTS:
+                shape["action"] = _AddUp
             group.addoption(flag, *_ALIASES.get(flag, ()), help=text.replace("%", "%%") + default, **shape)
-        group.addoption("--cluster-matrix", action="store_true", help=_MATRIX)
+        for flag, text in _MODES.items():
+            group.addoption(flag, action="store_true", help=text)
+            parser.addini(_ini_name(flag), f"same as {flag}", "bool", default=False)
     except (ValueError, argparse.ArgumentError) as error:
         raise taken(error) from error
     for flag in chain(_HELP, *_ALIASES.values()):
         parser.addini(_ini_name(flag), f"same as {flag}", default=None)
-    parser.addini("cluster_matrix", "same as --cluster-matrix", "bool", default=False)
     parser.addini("cluster_testpaths", "what `pytest --cluster=N` runs when no path is given", "paths", default=[])
 
 
@@ -61,8 +78,27 @@ def value(config: pytest.Config, flag: str) -> str | None:
 def _given(config: pytest.Config, flag: str) -> str | None:
     given: str | None = config.getoption(flag)
     for name in (flag, *_ALIASES.get(flag, ())):
-        given = config.getini(_ini_name(name)) if given is None else given
+        given = _from_file(config, _ini_name(name)) if given is None else given
     return given
+
+
+def _from_file(config: pytest.Config, name: str) -> Any:
+    """Return a value of the configuration file. In native TOML, pytest 9 would accept only strings."""
+    try:
+        return config.getini(name)
+    except (TypeError, pytest.UsageError):
+        import tomllib
+
+        file = tomllib.loads(Path(config.inipath or "").read_text(encoding="utf-8"))
+        found = (file.get("pytest") or file["tool"]["pytest"])[name]
+        if isinstance(found, dict):
+            found = [f"{key}={value}" for key, value in found.items()]
+        return ",".join(map(str, found)) if isinstance(found, list) else str(found).lower()
+
+
+def is_on(config: pytest.Config, flag: str) -> bool:
+    """Return whether the command line or the ini file sets a switch."""
+    return bool(config.getoption(flag) or config.getini(_ini_name(flag)))
 
 
 def store(config: pytest.Config) -> Path:

@@ -19,7 +19,7 @@ from kingslayer.harness.batch import search
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
 from kingslayer.harness.subjects.cluster.registry import split_system
@@ -29,6 +29,10 @@ from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig
 
 _SIMULATE: Final = f'add backend="{SIMULATED}", or configure the shared cluster with the --cluster options of pytest'
+
+
+class TimedOut(Exception):
+    """pytest-timeout has ended a run early. The arguments are its exception, and the result so far if there is one."""
 
 
 class RunWorkload:
@@ -82,6 +86,7 @@ class RunWorkload:
             UsageError: a name or an option is wrong.
         """
         __tracebackhide__ = True
+        require_plain_caller("run_workload")
         values = read_options(given | {"workload": workload}, any_time=True)
         config = self._configure(values)
         self._runs += 1
@@ -113,7 +118,10 @@ class RunWorkload:
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
         if config.nodes != self._config.nodes:
             self._item.addfinalizer(self._cluster.restore_size)
-        return self._cluster.run(config)
+        try:
+            return self._cluster.run(config)
+        except pytest.fail.Exception as timeout:
+            raise TimedOut(timeout, self._cluster.last_result) from None
 
     def _simulate(self, config: RunConfig, system: str, seeds: int) -> Result:
         """Do runs in virtual time, and return the first one that is invalid, or else the first one."""
@@ -139,19 +147,31 @@ class RunWorkload:
         try:
             result = execute(config)
         except Interrupted as error:
-            pytest.exit(error.message, returncode=pytest.ExitCode.INTERRUPTED)
+            self._stop_session(error.message)
+            pytest.skip(error.message)
+        except TimedOut as error:
+            timeout, result = error.args
+            raise pytest.fail.Exception(
+                f"{timeout}\n{verdict_text(result, replay)}" if result else str(timeout)
+            ) from None
         except ClusterError as error:
             raise Inconclusive(failure_text(error, replay), cause=error.cause) from None
         except (UsageError, ContractError) as error:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:
-            run = describe(self._test(), config, time.monotonic() - start, result)
+            run = describe(self._test(), config, self._seconds(start), result)
             known = self._known(result) if result else ""
             self._item.user_properties += (run._replace(verdict="known") if known else run).as_pairs()
         if known:
             pytest.xfail(known)
-        require_valid(result, replay)
+        require_valid(result, replay, self._stop_session)
         return result
+
+    def _seconds(self, start_s: float) -> float:
+        return time.monotonic() - start_s
+
+    def _stop_session(self, why: str) -> None:
+        self._item.session.shouldstop = why
 
     def _known(self, result: Result) -> str:
         """Return why the anomalies of a run do not fail the test; "" if they do."""
@@ -189,12 +209,19 @@ def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
 vars(RunWorkload.__call__)["__signature__"] = _with_keywords(inspect.signature(RunWorkload.__call__))  # for help()
 
 
-def require_valid(result: Result, replay: str) -> None:
+def _exit(why: str) -> None:
+    pytest.exit(why, returncode=pytest.ExitCode.INTERRUPTED)
+
+
+def require_valid(result: Result, replay: str, stop_session: Callable[[str], None] = _exit) -> None:
     """Fail the test unless the run is valid. `replay` is the command that replays the test, or ""."""
     __tracebackhide__ = True
     message = verdict_text(result, replay)
     if result.summary.interrupted:
-        pytest.exit(stopped_text(result), returncode=pytest.ExitCode.INTERRUPTED)
+        stop_session(stopped_text(result))
+        if result.summary.verdict == "invalid":
+            pytest.fail(message)  # a test that expects AnomalyFound must not go on
+        pytest.skip(stopped_text(result))
     if result.summary.verdict == "invalid":
         raise AnomalyFound(message)
     if result.summary.verdict != "valid":

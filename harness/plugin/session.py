@@ -1,8 +1,8 @@
 """One session of pytest with `--cluster`: one system on one set of machines.
 
 Every run starts the system anew on these machines. With pytest-xdist each worker has machines of its own. The
-controller runs no tests, but it opens a session, too: the netns backend moves it into a network namespace, and the
-workers start inside.
+controller runs no tests, but it opens a session, too: it installs the system once, and the workers inherit its
+capabilities.
 """
 
 from __future__ import annotations
@@ -10,8 +10,7 @@ from __future__ import annotations
 import functools
 import logging
 import os
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,26 +18,32 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import nemesis
+from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.parts import UNPRIVILEGED
+from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.log import Log
 from kingslayer.harness.plugin.runs import RunWorkload
-from kingslayer.harness.plugin.shipped import RunShipped, is_shipped
-from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.harness.plugin.shipped import UNFIT, RunShipped
+from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
-from kingslayer.harness.subjects.cluster.scenario import concerns, is_store, why_unfit, workloads_of
+from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.scenario import concerns, is_store, unmixed, why_unfit, workloads_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.history.effects import Effect
 from kingslayer.nemesis import scenarios
+from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
 from kingslayer.workloads import suite
 
-_COLOURS: Final = {"valid": "green", "invalid": "red"}
+_SEEDS: Final = "kingslayer/seeds"
+"""The key in pytest's cache that has the seed of each failed test."""
 
 
 class Downloads(logging.Handler):
@@ -80,14 +85,18 @@ class ClusterSession:
         self, session: Session, config: RunConfig, store: Path, values: Mapping[str, Any], *, matrix: bool
     ) -> None:
         self.config = session.fill(config)
-        repeated = {key: value for key, value in values.items() if key not in ("nodes", "backend", "seed")}
+        implied = ("nodes", "backend", "seed", *config.adapts)
+        repeated = {key: value for key, value in values.items() if key not in implied}
         self._given = [*pytest_words(repeated), *(["--cluster-matrix"] if matrix else [])]
         self._interval_s = values.get("interval")
         self._store = store
         self._session = session
         self._chosen = "nemesis" in values
         self._matrix = matrix
-        self._shipped = False
+        self.has_scenarios = not (self._chosen or matrix)
+        self.is_up = False
+        self._seeds: dict[str, int] = {}
+        self._failed: dict[str, int] = {}
         missing = session.left_out(self.config)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
@@ -99,8 +108,26 @@ class ClusterSession:
         named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
         parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
-        self._cluster = StandingCluster(session, config, store, Log(), parts)
         self._asked, self._parts = config, parts
+
+    @functools.cached_property
+    def _cluster(self) -> StandingCluster:
+        return StandingCluster(self._session, self._asked, self._store, Log(), self._parts)
+
+    @property
+    def system(self) -> System:
+        """The system under test."""
+        return self._session.system
+
+    @property
+    def cuts_network(self) -> bool:
+        """Whether this process loses its network when the machines start."""
+        return self.has_machines and self._session.backend.name == "netns"
+
+    @property
+    def can_run_side_by_side(self) -> bool:
+        """Whether other processes can start further real clusters like this one."""
+        return self._session.can_reuse(self.config) and not is_virtual(self.config)
 
     @property
     def has_machines(self) -> bool:
@@ -112,6 +139,9 @@ class ClusterSession:
         if not self.has_machines:
             self._leave_sandbox()
         try:
+            if self.cuts_network:
+                self._session.backend.enter()
+            self.is_up = True
             self._cluster.up()
         except HarnessError as error:
             pytest.exit(str(error), returncode=error.exit_code)
@@ -135,24 +165,42 @@ class ClusterSession:
         """Remove the machines."""
         self._cluster.close()
 
-    def cases(self) -> cases.Cases:
-        """Return the cases of a test that runs for each workload of the system."""
+    def seed_of(self, test: str) -> int:
+        """Return the seed from which the runs of a test derive theirs."""
+        return self._seeds.get(test, self.config.seed)
+
+    def cases(self, test: str = "", further: int = 0) -> cases.Cases:
+        """Return the cases of the test with this id, which runs for each workload. `further` is added to the seed."""
         names = self._workloads
-        if not self._matrix:
-            return cases.mixes(names, self._families, self.config.seed)
-        return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
+        if self._matrix:
+            return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
+        seeds = {name: self.seed_of(f"{test}[{name}]") + further for name in names}
+        found = {name: cases.mixes(names, self._families, seeds[name])[name] for name in names}
+        if names and self.has_scenarios and test.startswith(f"{suite.__name__}::"):
+            found |= cases.on_request(names[0], self._remaining_families())
+        return found
+
+    def _remaining_families(self) -> list[str]:
+        """Return the families that fit the system, and that neither a mix nor a scenario injects."""
+        played = (scenarios.shipped(case.values[1]) for case in self.scenario_cases() if not case.marks)
+        done = {*self._families, *(name for scenario in played for name in scenario.families())}
+        done |= {IDLE, *unmixed(self.system, self._impossible)}
+        return [
+            name
+            for name, family in nemesis.FAMILIES.items()
+            if not (name in done or family.needs_next_version or Effect.DAMAGES_DATA in family.effects)
+            and (family.needs_relays or not services_of(self.system))  # the others are about a node's own state
+        ]
 
     def scenario_cases(self) -> list[Any]:
         """Return the cases of a test that runs for each scenario. One that does not fit is skipped, with the reason."""
         system, fitting, found = self._session.system, self._workloads, []
-        for name in () if self._chosen or self._matrix else scenarios.FILES:
+        for name in scenarios.FILES if self.has_scenarios else ():
             scenario = scenarios.shipped(name)
             if not (scenario.facts.suite and concerns(scenario, system)):
                 continue
             if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self._impossible):
-                found.append(
-                    pytest.param("", name, id=name, marks=pytest.mark.skip(f"the scenario does not fit: {why}"))
-                )
+                found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"{UNFIT}: {why}")))
             else:
                 found += [
                     pytest.param(each, name, id=f"{name}-{each}") for each in workloads_of(scenario, system, fitting)
@@ -161,8 +209,15 @@ class ClusterSession:
 
     def runner(self, item: pytest.Item) -> RunWorkload:
         """Return the function with which a test runs workloads."""
-        kind = RunShipped if is_shipped(item) else RunWorkload
-        return kind(self.config, item, self._store, self._cluster, self._given, self._interval_s)
+        config = replace(self.config, seed=self.seed_of(item.nodeid))
+        return RunWorkload(config, item, self._store, self._cluster, self._given, self._interval_s)
+
+    def suite_runner(self, item: pytest.Item, test: str, further: int = 0) -> RunShipped:
+        """Return the function with which `item` runs the suite's case `test`. `further` is added to the seed."""
+        config = replace(self.config, seed=self.seed_of(test) + further)
+        runner = RunShipped(config, item, self._store, self._cluster, self._given, self._interval_s)
+        runner.test = test
+        return runner
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
@@ -171,60 +226,28 @@ class ClusterSession:
         return f"cluster: {config.system} {config.version}, {nodes}, {backend}, seed {config.seed}"
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_collection_modifyitems(
-        self, session: pytest.Session, config: pytest.Config, items: list[pytest.Item]
-    ) -> None:
-        """Run the shipped suite if the command line names no path and the folder has no tests.
-
-        Where the command line chooses the faults, no scenario is played beside them.
-        """
-        if not (items or session.testsfailed or config.args_source is pytest.Config.ArgsSource.ARGS):
-            self._shipped = config.option.pyargs = True  # ids begin with the module's name then
-            items += session.genitems(pytest.Module.from_parent(session, path=Path(suite.__file__)))
-        if self._chosen or self._matrix:
-            items[:] = [item for item in items if "each_scenario" not in getattr(item, "fixturenames", ())]
-
-    def pytest_report_collectionfinish(self) -> str:
-        """Say so."""
-        return f"no tests in this folder: running {suite.__name__}" if self._shipped else ""
-
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Show one line for each run, and one for each reason for which scenarios were skipped."""
-        runs, unplayed = list(_runs(terminalreporter)), _unplayed(terminalreporter)
-        if not runs and any(report.when == "collect" for report in terminalreporter.stats.get("error", ())):
-            hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
-            terminalreporter.write_line(f"hint: {hint}", yellow=True)
-        if not (runs or unplayed):
+    def pytest_sessionstart(self, session: pytest.Session) -> None:
+        """Give tests that are repeated because they failed the seeds with which they failed."""
+        config = session.config
+        if (cache := getattr(config, "cache", None)) is None:
             return
-        terminalreporter.section("consistency")
-        for run in runs:
-            terminalreporter.write_line(run.line(), **{_COLOURS.get(run.verdict, "yellow"): True})
-        for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
-            terminalreporter.write_line(visible(f"NOTE     in {amount(count, 'run')}, {doubt}"), yellow=True)
-        for why, names in unplayed.items():
-            terminalreporter.write_line(visible(f"SKIPPED  {', '.join(names)}: {why}"), yellow=True)
+        self._failed = cache.get(_SEEDS, {})
+        repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
+        if repeats and self._failed and options.value(config, "--cluster-seed") is None:
+            self._seeds, latest = dict(self._failed), [*self._failed.values()][-1]
+            self.config, self._asked = replace(self.config, seed=latest), replace(self._asked, seed=latest)
 
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Note the seed of a failed test."""
+        if report.when == "call" and not report.skipped:
+            self._failed.pop(report.nodeid, None)
+            if report.failed and runs_of(report.user_properties):
+                self._failed[report.nodeid] = self.seed_of(report.nodeid)
 
-def _unplayed(reporter: pytest.TerminalReporter) -> dict[str, list[str]]:
-    """Return the scenarios that the suite has skipped, by reason."""
-    found: dict[str, list[str]] = {}
-    for report in reporter.stats.get("skipped", ()):
-        case = report.nodeid.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
-        if case and isinstance(report.longrepr, tuple):
-            found.setdefault(report.longrepr[2].removeprefix("Skipped: "), []).append(case)
-    return found
-
-
-def _runs(reporter: pytest.TerminalReporter) -> Iterator[RunProperties]:
-    """Yield each run of the session once. A test has up to three reports, and later ones repeat the runs."""
-    latest: dict[str, Sequence[tuple[str, object]]] = {}
-    for reports in reporter.stats.values():
-        for report in reports:
-            if isinstance(report, pytest.TestReport):
-                known = latest.get(report.nodeid, ())
-                latest[report.nodeid] = max(known, report.user_properties, key=len)
-    for properties in latest.values():
-        yield from runs_of(properties)
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Store those seeds."""
+        if (cache := getattr(session.config, "cache", None)) and not hasattr(session.config, "workerinput"):
+            cache.set(_SEEDS, self._failed)
 
 
 def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSession:
@@ -244,10 +267,10 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
-        session = Session.open(config, Log(), is_local=False)
+        session = Session.open(config, Log(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
-    matrix = pytest_config.option.cluster_matrix or pytest_config.getini("cluster_matrix")
+    matrix = options.is_on(pytest_config, "--cluster-matrix")
     return ClusterSession(session, config, options.store(pytest_config), values, matrix=matrix)

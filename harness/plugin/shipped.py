@@ -10,59 +10,146 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import workloads
-from kingslayer.api.errors import ImpossibleFault, Inconclusive
+from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
 from kingslayer.harness.batch.night.published import explanation
-from kingslayer.harness.plugin.runs import RunWorkload
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.runs import RunWorkload, TimedOut
+from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.signals.interrupt import alarms_end
+from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.history.causes import Cause
+from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
+RATE: Final = 250.0
+"""Operations a second, unless the user sets a rate. At this rate, two cores sustain several clusters."""
 STRETCH: Final = 4
-"""A scenario that missed its situation is played once more, this many times as slowly."""
+LONGER: Final = 3
+"""A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
+UNFIT: Final = "the scenario does not fit"
+MISSED: Final = "the scenario could not test for the bug that it targets"
+OVER_BUDGET: Final = "not run: the time of --cluster-budget was over"
+STOPPED: Final = "not run: the session was interrupted"
 
 
-def is_shipped(item: pytest.Item) -> bool:
-    """Say whether a test is the shipped suite's, under whatever name pytest has imported it."""
-    return item.path.resolve() == Path(suite.__file__).resolve()
+def is_shipped(item: pytest.Item | pytest.Collector) -> bool:
+    """Return whether a test is the shipped suite's, under whatever name pytest has imported it."""
+    return is_suite(item.path)
+
+
+def is_suite(path: Path) -> bool:
+    """Return whether this is the file of the shipped suite."""
+    return path.name == "suite.py" and path.resolve() == Path(suite.__file__).resolve()
 
 
 class RunShipped(RunWorkload):
-    """Runs the workloads of the shipped suite. A user's own test fails for every anomaly: it may be about that one."""
+    """Runs one case of the shipped suite. A user's own test fails for every anomaly: it may be about that one.
+
+    Attributes:
+        test: the id of the case. It differs from the id of the running test when that test tries further seeds.
+        ahead: does the runs; None if this process does them.
+    """
+
+    test = ""
+    ahead: SideBySide | None = None
+    _took_s = 0.0
+
+    def planned(self, workload: str, nemesis: str) -> RunConfig:
+        """Return the run that a call with these arguments would do."""
+        return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
+
+    def second_attempt(self, config: RunConfig) -> RunConfig | None:
+        """Return a run with more episodes for one that missed its situation; None if it was such a run already."""
+        if config.stretch != self._config.stretch or not self._may_miss(config):
+            return None
+        return replace(
+            config,
+            seed=config.seed + 1,
+            time_limit_s=LONGER * config.time_limit_s,
+            stretch=config.stretch + (1 if is_virtual(config) else STRETCH),
+            adapts=tuple(key for key in config.adapts if key != "time_limit"),
+        )
+
+    def _may_miss(self, config: RunConfig) -> bool:
+        """Return whether a run needs a certain situation or kind of server: a scenario, or a family outside `all`."""
+        if scenario_in(config.nemesis):
+            return True
+        is_special = any(name in FAMILIES and FAMILIES[name].why_not_in_all for name in config.nemesis)
+        return is_special and not self._config.nemesis
+
+    def _test(self) -> str:
+        return self.test or self._item.nodeid
+
+    @property
+    def _pyargs(self) -> bool:
+        return True
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         config = super()._configure(values)
         if "time_limit" in config.adapts and (needed_s := len(config.nemesis) * FAULT_S_MIN) > config.time_limit_s:
             longer = super()._configure({**values, "time_limit": needed_s})  # few workloads share all the families
             config = replace(longer, adapts=config.adapts)
+        if "rate" in config.adapts:
+            config = replace(config, rate=min(config.rate, RATE))
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
+
+    def _on_cluster(self, config: RunConfig) -> Result:
+        if (ahead := self.ahead) is None:
+            return super()._on_cluster(config)
+        outcome = None
+        try:
+            with alarms_end(lambda: ahead.executor.interrupt(config)):
+                outcome = ahead.outcome(config)
+        except pytest.fail.Exception as timeout:
+            raise TimedOut(timeout, _result(outcome) if outcome and outcome.summary.store else None) from None
+        if outcome is None or (ahead.executor.is_stopped and not outcome.summary.store):
+            raise _NotRun(STOPPED if ahead.executor.is_stopped else OVER_BUDGET)
+        self._took_s = outcome.seconds
+        return _result(outcome)
+
+    def _seconds(self, start_s: float) -> float:
+        return self._took_s or super()._seconds(start_s)
+
+    def _stop_session(self, why: str) -> None:
+        if not (self.ahead and self.ahead.executor.is_stopped):  # the later tests first report what their runs found
+            super()._stop_session(why)
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True
         reported = len(self._item.user_properties)
         try:
             return super()._run(config, execute, replay)
-        except ImpossibleFault as error:  # only the running server shows its language
-            if scenario_in(config.nemesis) is None:
+        except _NotRun as error:
+            why = str(error)
+        except (ImpossibleFault, ContractError) as error:  # only the running system shows that a fault does not fit
+            if not (error.family and self._may_miss(config)):
                 raise
-            del self._item.user_properties[reported:]
-            pytest.skip(f"the scenario does not fit: {error.message}")
+            why = f"{UNFIT}: {error.message.splitlines()[0]}"
         except Inconclusive as error:
             if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
                 pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on that many")
-            scenario = scenario_in(config.nemesis)
-            if scenario is None or error.cause is not Cause.FAULT_MISSED:
+            if error.cause is not Cause.FAULT_MISSED or not self._may_miss(config):
                 raise
-            if not (config.stretch or is_virtual(config)):  # perhaps the machine was too slow
-                return self._run(replace(config, stretch=STRETCH), execute, replay)
-            why = f"the situation that it needs did not occur: {scenario.facts.reaches}"
-            pytest.skip(f"the scenario could not test for the bug that it targets: {why}")
+            if again := self.second_attempt(config):
+                return self._run(again, execute, replay)
+            if options.is_on(self._item.config, "--cluster-strict"):
+                raise
+            scenario = scenario_in(config.nemesis)
+            situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
+            pytest.skip(f"{MISSED}: the situation that it needs did not occur: {situation}")
+        del self._item.user_properties[reported:]
+        pytest.skip(why)
 
     def _known(self, result: Result) -> str:
         summary = result.summary
@@ -70,3 +157,25 @@ class RunShipped(RunWorkload):
         if summary.interrupted or summary.has_crashed or not notes or not all(note for _, note in notes):
             return ""
         return f"known, see `kingslayer docs findings`: {'; '.join(dict.fromkeys(map(': '.join, notes)))}"
+
+
+class _NotRun(Exception):
+    """A run has not begun, for this reason."""
+
+
+def _result(outcome: Outcome) -> Result:
+    """Return the result of a run that another process did, or raise the error that ended it there."""
+    summary = outcome.summary
+    if summary.store and (record := (folder := RunFolder(Path(summary.store))).record()):
+        return Result(folder, folder.history(), summary, record)
+    for warning in outcome.warnings:
+        Log().warn(warning)
+    problem = summary.problems[0]
+    kinds: dict[Cause, type[HarnessError]] = {
+        Cause.REFUSED: ImpossibleFault if problem.family else UsageError,
+        Cause.CONTRACT_BROKEN: ContractError,
+    }
+    message, _, hint = problem.message.partition("\n  hint: ")
+    error = kinds.get(problem.cause, ClusterError)(message, hint)
+    error.cause, error.family = problem.cause, problem.family
+    raise error

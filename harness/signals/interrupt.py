@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import Any, ClassVar, TypeVar
 
-from kingslayer.api.errors import HarnessError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.signals.hooks import END_S, is_users
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import BLOCKED_S, Watchdog
@@ -102,6 +102,15 @@ def alarms_end(cancel: Callable[[], None]) -> Iterator[None]:
         signal.signal(ALARM, handler)
         if raised:
             raise raised[0].with_traceback(None) from None
+
+
+def require_plain_caller(who: str, *, handles_signals: bool = True) -> None:
+    """Raise UsageError if the function `who` cannot run an event loop here."""
+    if handles_signals and threading.current_thread() is not threading.main_thread():
+        raise UsageError(f"{who} installs signal handlers, so it must be called from the main thread")
+    with suppress(RuntimeError):
+        asyncio.get_running_loop()
+        raise UsageError(f"{who} runs its own event loop: call it from a plain function, not from an async one")
 
 
 def may_block_s(system: object) -> float:

@@ -119,7 +119,7 @@ class Chooser:
     @property
     def can_reuse(self) -> bool:
         """Whether runs can reuse clusters, which requires local machines and a single server version."""
-        return bool(self._session and not (self._session.sandbox or self.base.hosts or self.base.upgrade_to))
+        return bool(self._session and self._session.can_reuse(self.base))
 
     def _plain(self, config: RunConfig, workload: str) -> RunConfig:
         return replace(config, workload=workload, nemesis=())

@@ -3,22 +3,16 @@
 from __future__ import annotations
 
 import itertools
-import shutil
 from collections.abc import Callable, Iterator
-from contextlib import suppress
-from pathlib import Path
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HistoryError
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser
 from kingslayer.harness.batch.night.journal import Journal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
-from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.causes import Cause
-from kingslayer.history.stalls import stalls
 from kingslayer.options.config import RunConfig
 
 
@@ -57,24 +51,9 @@ def search(
         if chooser.learn(outcome):
             log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
-        if stalled and _had_stall(outcome):
+        if stalled and outcome.had_stall():
             stalled()
         says_nothing = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
-        return _without_files(outcome) if says_nothing and not outcome.summary.anomalies else outcome
+        return outcome.without_files() if says_nothing and not outcome.summary.anomalies else outcome
 
     return drive(pool, configs(), journal, accept=accept, is_search=True)
-
-
-def _had_stall(outcome: Outcome) -> bool:
-    with suppress(HistoryError):  # a run that did not boot has no history
-        return bool(outcome.summary.store and stalls(RunFolder(Path(outcome.summary.store)).history()))
-    return False
-
-
-def _without_files(outcome: Outcome) -> Outcome:
-    if outcome.summary.store:
-        folder = Path(outcome.summary.store)
-        shutil.rmtree(folder, ignore_errors=True)
-        if not (latest := folder.parents[1] / "latest").exists():
-            latest.unlink(missing_ok=True)
-    return replace(outcome, summary=replace(outcome.summary, store=None))

@@ -112,11 +112,13 @@ class Session:
         is_local: bool = True,
         backend: Backend | None = None,
         needs_client: bool = False,
+        keeps_network: bool = False,
     ) -> Session:
         """Find system and backend as `find` does, and install the system's files on this host.
 
         Call it before the process has an event loop or a second thread: some backends change the whole process.
         Without `needs_client`, a missing client library is only a warning, because a test may bring its own client.
+        With `keeps_network`, the caller must enter the backend netns itself, before it starts machines.
 
         Raises:
             UsageError: a name or an option is wrong.
@@ -138,7 +140,9 @@ class Session:
             raise ContractError(message, "return the paths of the files that the nodes need, or [] if there are none")
         if isinstance(system, HasUpgrades) and system.next_version and _needs_next_version(config):
             paths = [*paths, *run_loop(system.install_next())]
-        (found.sandbox or backend).enter()
+        host = found.sandbox or backend
+        enter = getattr(host, "prepare_to_enter", host.enter) if keeps_network else host.enter
+        enter()
         return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox)
 
     def missing_client(self, config: RunConfig) -> UsageError | None:
@@ -148,6 +152,10 @@ class Session:
     def describe(self) -> str:
         """Return one line about where the nodes run."""
         return (self.sandbox or self.backend).describe()
+
+    def can_reuse(self, config: RunConfig) -> bool:
+        """Return whether runs can share standing clusters. Those have one version, and machines on this host."""
+        return not (self.sandbox or config.hosts or config.upgrade_to)
 
     def left_out(self, config: RunConfig) -> dict[str, str]:
         """Return the families that groups leave out, each with the reason. A system's `not_in_all` adds its own."""

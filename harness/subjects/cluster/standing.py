@@ -19,7 +19,15 @@ from kingslayer.api.protocols import Backend, Node, System
 from kingslayer.compat import forwarding
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.signals.interrupt import alarms_end, all_end, certainly, may_block_s, stopped_by_signals, unless
+from kingslayer.harness.signals.interrupt import (
+    alarms_end,
+    all_end,
+    certainly,
+    may_block_s,
+    require_plain_caller,
+    stopped_by_signals,
+    unless,
+)
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
@@ -44,6 +52,9 @@ class StandingCluster:
         observer: gets the messages about each run.
         parts: the usual parts of the nodes, see parts.Parts. A run that needs more gets new machines. With None, each
             run has the parts that it would have alone.
+
+    Attributes:
+        last_result: of the latest run, also if a test's timeout has ended that run.
     """
 
     def __init__(
@@ -56,6 +67,7 @@ class StandingCluster:
         self._observer = observer
         self._runner = asyncio.Runner(loop_factory=lambda: session.backend.new_loop(config.seed or 0))
         self._closed = False
+        self.last_result: Result | None = None
         self._cluster = Cluster(session.backend, session.system, config.node_names())
 
     @property
@@ -108,6 +120,15 @@ class StandingCluster:
 
     def wait(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine, such as `cluster.nodes["n1"].state()`, and return its result."""
+        return self._wait(work, None)
+
+    def _wait(self, work: Coroutine[Any, Any, T], stop: Stop | None) -> T:
+        """Run a coroutine. A test's timeout sets `stop`, or else cancels the coroutine."""
+        try:
+            require_plain_caller("the cluster", handles_signals=False)
+        except UsageError:
+            work.close()
+            raise
         task: asyncio.Task[T] | None = None
 
         async def tracked() -> T:
@@ -117,7 +138,7 @@ class StandingCluster:
 
         def cancel() -> None:
             if task is not None:
-                self._runner.get_loop().call_soon_threadsafe(task.cancel)
+                self._runner.get_loop().call_soon_threadsafe(stop.set if stop else task.cancel)
 
         with alarms_end(cancel):
             try:
@@ -138,6 +159,7 @@ class StandingCluster:
         Raises:
             HarnessError: see Session.prepare and Run.execute.
         """
+        self.last_result, stop = None, Stop()
         if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
             return run_alone(config, self._store, self._observer)
         prepared = self._session.prepare(config, self._observer)
@@ -146,19 +168,18 @@ class StandingCluster:
         parts = self._parts_for(families_of(prepared.schedule))
 
         async def whole() -> Result:
-            stop = Stop()
             with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
                 await self._equip(config.node_names(), parts, stop)
                 self._renew(config, config.options)
                 subject = ClusterSubject(self._cluster, *prepared)
-                result = await Run(subject, self._store, self._observer, stop).execute()
+                result = self.last_result = await Run(subject, self._store, self._observer, stop).execute()
                 if erases and not stop.is_set():
                     await asyncio.gather(
                         *(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True
                     )
                 return result
 
-        return self.wait(whole())
+        return self._wait(whole(), stop)
 
     def restore_size(self) -> None:
         """Go back to the usual number of machines, after a run that had another number."""

@@ -264,9 +264,10 @@ class ClusterSubject(Subject):
                 f"the clients of {self._cluster.system.name} do not connect to node.ip by TCP, so the "
                 "connection faults had no effect"
             )
-            raise ContractError(
-                message, "make the clients connect to node.ip, or replace the connection faults with the fault `access`"
-            )
+            hint = "make the clients connect to node.ip, or replace the connection faults with the fault `access`"
+            error = ContractError(message, hint)
+            error.family = next(step.kind for step in self.schedule.steps if nemesis.FAMILIES[step.kind].needs_relays)
+            raise error
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
         cluster, faults, recorder = self._cluster, self._faults, run.recorder

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 import sys
-import threading
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -18,7 +15,7 @@ from kingslayer.checkers.locks.reach import unhit
 from kingslayer.harness.run.judge import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run, Subject, write_report
-from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.signals.watchdog import BLOCKED_S
 from kingslayer.harness.subjects.shared.progress import ProgressLines
 from kingslayer.harness.subjects.shared.variation import SEED
@@ -95,11 +92,7 @@ def read_arguments(arguments: object) -> dict[str, Any]:
             values |= read_values({key: option}, {key: given[key]})
         except UsageError:
             raise wrong from None
-    if threading.current_thread() is not threading.main_thread():
-        raise UsageError(f"{who} installs signal handlers, so it must be called from the main thread")
-    with suppress(RuntimeError):
-        asyncio.get_running_loop()
-        raise UsageError(f"{who} runs its own event loop: call it from a plain function, not from an async one")
+    require_plain_caller(who)
     return values
 
 

@@ -1,0 +1,172 @@
+"""When the tests of the shipped suite run: side by side, within the time budget, and again with further seeds."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import time
+from collections.abc import Sequence
+from typing import Final
+
+import pytest
+
+from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
+from kingslayer.api.system_info import info_of
+from kingslayer.harness.batch.hunt.headroom import can_look
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.cases import BEST_FIRST
+from kingslayer.harness.plugin.session import ClusterSession
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, is_shipped
+from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.signals.hooks import is_users
+from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.options.option import duration_s
+
+RUN_S: Final = 20.0
+"""About how long a real run takes. None begins later than this before the end of the budget."""
+
+
+def _is_case(item: pytest.Item) -> bool:
+    return is_shipped(item) and hasattr(item, "callspec")
+
+
+def _rank(item: pytest.Item) -> int:
+    """Return the position of a test under a budget. The user's own tests come first."""
+    if not (_is_case(item) and isinstance(item, pytest.Function)):
+        return -1
+    name = item.callspec.params.get("each_scenario", item.callspec.id)
+    return BEST_FIRST.index(name) if name in BEST_FIRST else len(BEST_FIRST)
+
+
+class Pacing:
+    """The plugin that gives each test of the suite its runner.
+
+    Raises:
+        pytest.UsageError: the budget or the number of jobs is wrong.
+    """
+
+    def __init__(self, cluster: ClusterSession, config: pytest.Config) -> None:
+        self._cluster, self._store = cluster, options.store(config)
+        budget, jobs = options.value(config, "--cluster-budget"), options.value(config, "--cluster-jobs")
+        try:
+            budget_s = math.inf if budget is None else duration_s(budget)
+        except ValueError as error:
+            raise pytest.UsageError(f"--cluster-budget: {error}") from None
+        if jobs is not None and not (jobs.isdecimal() and int(jobs)):
+            raise pytest.UsageError(f"--cluster-jobs={jobs} is not valid: give a whole number of 1 or more")
+        # A System in Python may depend on the state of this process, such as a fixture.
+        is_class = is_users(cluster.system) and not info_of(cluster.system).is_described
+        self._jobs = int(jobs) if jobs else 1 if is_class or not can_look() else 0
+        if hasattr(config, "workerinput") or not cluster.can_run_side_by_side:
+            self._jobs = 1
+        self._until_s = time.monotonic() + budget_s - (0 if is_virtual(cluster.config) else RUN_S)
+        self._has_begun = False
+        self._ahead: SideBySide | None = None
+        self._awaiting: list[pytest.Item] = []
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """With a budget, put the best tests first, and add the test that spends the rest of it."""
+        if self._until_s < math.inf and (cases := [*filter(_is_case, session.items)]):
+            session.items.sort(key=_rank)
+
+            def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
+                self._try_further_seeds(request, sorted(cases, key=_rank))
+
+            name, parent = test_further_seeds.__name__, cases[0].parent
+            session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
+
+    def runner(self, request: pytest.FixtureRequest) -> RunShipped:
+        """Return the runner of a test, or skip the test if the time is over. The first test always runs."""
+        item, items = request.node, request.session.items
+        if item not in self._awaiting:
+            if self._has_begun and self._is_late():
+                pytest.skip(OVER_BUDGET)
+            self._begin(request, [*itertools.takewhile(_is_case, items[items.index(item) :])], 0)
+        return self._runner(item, item, 0)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_teardown(self, item: pytest.Item) -> None:
+        """Remove the clusters after the last test that waits for one."""
+        if item in self._awaiting:
+            self._awaiting.remove(item)
+            if not self._awaiting:
+                self._end(item.session)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Remove the clusters of a session that has ended early."""
+        self._end(session)
+
+    def _is_late(self) -> bool:
+        return time.monotonic() >= self._until_s
+
+    def _begin(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], further: int) -> None:
+        """Start the runs of these cases in the background, or else the one cluster that they share."""
+        self._end(request.session)
+        self._has_begun = True
+        cases = [case for case in cases if not case.get_closest_marker("skip")]
+        if self._jobs != 1 and len(cases) > 1:
+            configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
+            again, until_s = (
+                self._runner(cases[0], cases[0], 0).second_attempt,
+                max(self._until_s, time.monotonic() + 1),
+            )
+            self._ahead, self._awaiting = SideBySide(configs, self._store, self._jobs, until_s, again), cases
+        elif cases and self._cluster.has_machines:
+            request.getfixturevalue("cluster")
+
+    def _end(self, session: pytest.Session) -> None:
+        ahead, self._ahead, self._awaiting = self._ahead, None, []
+        if ahead:
+            if ahead.executor.is_stopped:
+                session.shouldstop = "stopped early"
+            ahead.close()
+
+    def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
+        runner = self._cluster.suite_runner(item, case.nodeid, further)
+        runner.ahead = self._ahead
+        return runner
+
+    def _arguments(self, case: pytest.Item, further: int) -> tuple[str, str]:
+        """Return the workload and the faults of a case."""
+        assert isinstance(case, pytest.Function)
+        params = case.callspec.params
+        if "each_scenario" in params:
+            return str(params["each_workload"]), str(params["each_scenario"])
+        own = str(params["each_workload"]), str(params["each_nemesis"])
+        return self._cluster.cases(case.nodeid.partition("[")[0], further).get(case.callspec.id, own)
+
+    def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
+        """Repeat the cases as sessions with the next seeds would. In the end, raise the worst failure."""
+        __tracebackhide__ = True
+        cases = [case for case in cases if not case.get_closest_marker("skip")]
+        session, further = request.session, 0
+        failures: list[Exception] = []
+        while cases and not (self._is_late() or session.shouldstop):
+            self._begin(request, cases, further := further + 1)
+            for case in cases:
+                if self._ahead or not (self._is_late() or session.shouldstop):
+                    failures += self._repeat(request.node, case, further)
+            self._end(session)
+        if failures:
+            raise max(failures, key=lambda failure: isinstance(failure, AnomalyFound))
+        if not any(run.verdict == "valid" for run in runs_of(request.node.user_properties)):
+            pytest.skip("no further seed gave a valid run")
+
+    def _repeat(self, item: pytest.Item, case: pytest.Item, further: int) -> list[Exception]:
+        """Run one case, and return its failure. A valid run is deleted, or a night would fill the disk."""
+        __tracebackhide__ = True
+        workload, nemesis = self._arguments(case, further)
+        try:
+            result = self._runner(item, case, further)(workload, nemesis=nemesis)
+        except (AnomalyFound, Inconclusive, HarnessError) as failure:
+            return [failure.with_traceback(None)]
+        except (pytest.skip.Exception, pytest.xfail.Exception):
+            return []
+        Outcome(result.record.config, result.summary).without_files()
+        deleted = str(result.folder.path)
+        item.user_properties[:] = [(name, "" if value == deleted else value) for name, value in item.user_properties]
+        return []

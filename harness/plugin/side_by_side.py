@@ -1,0 +1,88 @@
+"""Does the suite's runs ahead of their tests, on several clusters at a time, with the pool that hunts use."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final, Self
+
+from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
+from kingslayer.harness.batch.local_executor import LocalExecutor
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import Pool
+from kingslayer.history.causes import Cause
+from kingslayer.options.config import RunConfig
+
+POLL_S: Final = 0.05
+JOBS_MAX: Final = 8
+"""More clusters would hardly shorten the suite, and could exhaust the memory before the first look at the load."""
+
+
+class _Queue:
+    """An iterator that can be refilled after it has ended."""
+
+    def __init__(self, configs: Iterable[RunConfig]) -> None:
+        self.waiting = deque(configs)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> RunConfig:
+        if not self.waiting:
+            raise StopIteration
+        return self.waiting.popleft()
+
+
+class SideBySide:
+    """Runs that go on in the background until `close`. Meanwhile, Ctrl-C ends all of them early and raises nothing.
+
+    Args:
+        jobs: the number of clusters; 0 adapts it to the machine's load.
+        until_s: no run begins after this value of `time.monotonic`.
+        second_attempt: returns the run that follows one which missed its situation, if any.
+    """
+
+    def __init__(
+        self,
+        configs: Iterable[RunConfig],
+        store: Path,
+        jobs: int,
+        until_s: float,
+        second_attempt: Callable[[RunConfig], RunConfig | None],
+    ) -> None:
+        self._room = room = None if jobs else Headroom(cpus())
+        self.executor = LocalExecutor(store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, reuses=True)
+        self._second_attempt = second_attempt
+        self._outcomes: list[Outcome] = []
+        self._exit = ExitStack()
+        pool = self._exit.enter_context(Pool(self.executor))
+        thread = self._exit.enter_context(ThreadPoolExecutor(1))
+        self._work = thread.submit(self._run_all, pool, _Queue(configs), until_s)
+
+    def _run_all(self, pool: Pool, queue: _Queue, until_s: float) -> None:
+        for outcome in pool.as_completed(queue, until_s):
+            if self._room and outcome.had_stall():
+                self._room.stalled()
+            if outcome.summary.cause is Cause.FAULT_MISSED and (again := self._second_attempt(outcome.config)):
+                queue.waiting.appendleft(again)
+            self._outcomes.append(outcome)
+
+    def outcome(self, config: RunConfig) -> Outcome | None:
+        """Wait for a run. Return None if a signal or the time budget has kept it from beginning."""
+        while True:
+            is_over = self._work.done()
+            if found := [outcome for outcome in self._outcomes if outcome.config == config]:
+                return found[0]
+            if is_over:
+                self._work.result()
+                return None
+            wait([self._work], POLL_S)
+
+    def close(self) -> None:
+        """End the remaining runs, and remove the clusters."""
+        with self._exit:
+            if not self.executor.is_stopped:
+                self.executor.stop()
