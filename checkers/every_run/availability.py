@@ -61,10 +61,11 @@ class Availability:
         tries = [each for each in history.operations(self.stores or None) if each.completion] if periods else []
         served = sorted(each.end_ns for each in tries if each.answer or each.events[-1].observed is not UNSET)
         before = served[: bisect_left(served, history.faults[0].inject_ns)] if periods else []
-        if len(before) < 2:
+        bound_ns = max([bound_ns, *(BASELINE_FACTOR * (b - a) for a, b in pairwise(before))])
+        periods = [period for period in periods if period[1] - period[0] >= bound_ns]
+        if len(before) < 2 or not periods:
             why = "no crash or clean partition left a majority alone for long enough"
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, why)])
-        bound_ns = max(bound_ns, BASELINE_FACTOR * max(b - a for a, b in pairwise(before)))
         found, notes = [], []
         for start_ns, stop_ns, majority in periods:
             times = [start_ns, *served[bisect_left(served, start_ns) : bisect_left(served, stop_ns)], stop_ns]
@@ -74,14 +75,18 @@ class Availability:
                 for each in tries
                 if begin_ns <= each.begin_ns and each.events[-1].time < end_ns and each.invocation.node in majority
             ]
-            if end_ns - begin_ns < bound_ns or len(failed) < TRIES_MIN:
+            if end_ns - begin_ns < bound_ns:
                 continue
             begin, end = seconds(begin_ns, end_ns)
             what = (
                 f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
                 f"from {begin} to {end}"
             )
-            if self.is_promised and _is_proved(history, begin_ns, end_ns, majority, failed):
+            if (
+                self.is_promised
+                and len(failed) >= TRIES_MIN
+                and _is_proved(history, begin_ns, end_ns, majority, failed)
+            ):
                 found.append(
                     Finding(
                         "outage", what, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up."

@@ -6,7 +6,6 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.server_ends import STOPPING
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.leases.lifetimes import SECOND_NS
 from kingslayer.checkers.words import seconds
@@ -18,8 +17,8 @@ from kingslayer.history.op import CATCH_UP, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
-_DISABLING: Final = (Effect.DAMAGES_DATA, *(effect for effect in STOPPING if effect is not Effect.SIGNALS))
-"""After these, a correct server may refuse to write until somebody restarts it."""
+_DISABLING: Final = (Effect.DAMAGES_DATA, Effect.FAILS_CALLS, Effect.LIMITS_MEMORY, Effect.LOSES_SERVICE)
+"""After these, a correct server may refuse to write until somebody restarts it. The heal of a full disk does that."""
 STALLED_SHARE: Final = 0.25
 
 
@@ -51,7 +50,7 @@ class CatchUp:
     Cost: one pass over the events that are not clients'.
 
     Why it is sound: the replica answered, the cluster committed another write, and the bound is far longer than a
-    leader's back-off. Any progress begins the bound anew. A node whose disk, memory or files have failed is excused.
+    leader's back-off. Any progress begins the bound anew. A node whose calls, memory or files have failed is excused.
     The wait proves nothing if a fault was not seen to be gone, or if a machine stalled for much of it.
     """
 
@@ -85,7 +84,7 @@ class CatchUp:
         if causes := [
             fault.fault for fault in earlier if fault.may_hit(op.node or "") and any(map(fault.has, _DISABLING))
         ]:
-            return checks.excused(self.name, f"{what}, after its disk, its memory or its files had failed", causes)
+            return checks.excused(self.name, f"{what}, after a system call, its memory or its files had failed", causes)
         if not (lag.is_stuck or lag.snapshots) or not all(fault.verified for fault in earlier):
             return checks.gap(self.name, f"{what}, which does not prove that it is stuck")
         stalled_ns = max(

@@ -18,7 +18,7 @@ from kingslayer.history.verdict import Verdict
 
 ASKED: Final = "asked"
 LOGGED: Final = "logged"
-_HOLDING: Final = ("crash-point", "function-point", "lag", "disk", "process")
+_HOLDING: Final = ("crash-point", "function-point", "oversleep", "lag", "disk", "process")
 
 
 class Divergence:
@@ -57,13 +57,16 @@ class Divergence:
         """
         last: dict[str, Op] = {}
         during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
+        excuses: set[int] = set()
         for op in history.non_client_events:
             if op.f != DIGEST or op.type != "ok":
                 continue
             history.value(op, NodeDigest)
             if op.key is None:
                 last[op.node or ""] = op
-            elif not _is_excused(history, op):
+            elif (fault := _excuse(history, op)) is not None:
+                excuses.add(fault)
+            else:
                 during[op.key, freeze(op.value["at"])][op.node] = op
         states: dict[Any, list[Op]] = defaultdict(list)
         for op in last.values():
@@ -71,7 +74,9 @@ class Divergence:
         early = [told for by_node in during.values() if _differs(told := [*by_node.values()])]
         early.sort(key=lambda told: (0, told[0].value["at"]) if told[0].key == LOGGED else (1, told[0].time))
         different = early[:1] or [told for told in states.values() if _differs(told)]
-        return verdict_of(self.name, map(_differ, different), checks=self._checks(history))
+        why = "replicas differed while a fault held a server, or after damage to its files"
+        excused = [checks.excused(self.name, why, sorted(excuses))] if excuses else []
+        return verdict_of(self.name, map(_differ, different), checks=[*self._checks(history), *excused])
 
     def _checks(self, history: History) -> list[checks.Check]:
         events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
@@ -86,7 +91,7 @@ class Divergence:
         agreements = next(counts, {})
         if self._has_lines:
             compared.update(agreements)
-            if not compared:
+            if not agreements:
                 why = (
                     "no two logs have a digest of the same index: check the pattern, and that the server flushes "
                     "its log"
@@ -107,13 +112,13 @@ def _differs(told: list[Op]) -> bool:
     return len({op.value["digest"] for op in told}) > 1
 
 
-def _is_excused(history: History, op: Op) -> bool:
-    """Return whether a fault explains a digest that a node reported during the run."""
+def _excuse(history: History, op: Op) -> int | None:
+    """Return the number of a fault that explains a digest that a node reported during the run."""
     for fault in (fault for fault in history.faults if fault.inject_ns <= op.time and fault.may_hit(op.node or "")):
         is_active = op.time <= (fault.end_ns or op.time) + SECOND_NS
         if fault.has(Effect.DAMAGES_DATA) or (op.key == ASKED and is_active and fault.kind in _HOLDING):
-            return True
-    return False
+            return fault.fault
+    return None
 
 
 def _why_left_out(last: Op | None) -> str:

@@ -138,7 +138,8 @@ class RunShipped(RunWorkload):
             why = f"{UNFIT}: {error.message.splitlines()[0]}"
         except Inconclusive as error:
             if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
-                pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on that many")
+                failure = str(error).splitlines()[0]
+                pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on them: {failure}")
             if error.cause is not Cause.FAULT_MISSED or not self._may_miss(config):
                 raise
             if again := self.second_attempt(config):

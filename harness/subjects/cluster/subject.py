@@ -56,6 +56,8 @@ DENSE_S: Final = 2.0
 """With a shorter --interval, faults are meant to hit a cluster that still recovers, so only the first one waits."""
 CLIENT_PROCESSES: Final = 4
 """This many there are if a fault needs them and the user has not asked for any."""
+STATED_SHARE: Final = 0.5
+"""A system states its worst failover. Beside a measured one, it counts with this share in the bound of an outage."""
 
 
 class ClusterSubject(Subject):
@@ -132,7 +134,7 @@ class ClusterSubject(Subject):
         """Plan a scenario in this cluster's failovers. While the leader is unknown, each node gets an episode."""
         planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s = await unless(run.stop, planned)
-        self._failover_s = max(self._failover_s, failover_s)
+        self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
         run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {played.facts.mistake}")
         if self._aim.is_blind and played.aims_at_leader() and not self.config.schedule:
             self._if_aimed = self.config.time_limit_s, len(self.schedule.steps)

@@ -136,3 +136,9 @@ def test_the_first_difference_agrees_with_a_comparison_of_all_pairs(logged):
     events = history(digest(*where, value) for where, value in logged.items())
     found = Divergence().check(events).anomalies
     assert [events.events[anomaly.witness[0]].value["at"] for anomaly in found] == differing[:1]
+
+
+def test_a_majority_that_nobody_asked_has_not_passed():
+    """Neither is it accused."""
+    verdict = PROMISED.check(history([KILL, *writes()[:8]]))
+    assert (verdict.status, [check.required for check in verdict.checks]) == ("valid", [False])

@@ -73,7 +73,29 @@ class OneWrongEntry(Logs):
 
 class LogsOtherLines(Logs):
     info = replace(Logs.info, digest_lines=[r"index=(?P<at>\d+) (?P<digest>\w+)"])
-    digest = None
+
+
+class LogsMore(Logs):
+    """It is correct. It logs a second line for each entry, and the checksums of two other logs."""
+
+    info = replace(Logs.info, digest_lines=[*Logs.info.digest_lines, r"log (?P<key>.) (?P<at>\d+) (?P<digest>.)"])
+
+    async def call(self, name, method, *args):
+        for node in self.nodes:
+            for line in ("applied %d more", "log a %d x", "log b %d y"):
+                node.log(line % self.index)
+        return await super().call(name, method, *args)
+
+
+class CutLine(Logs):
+    wrong = (15,)
+
+    def hash(self, node):
+        return "h" if node.name == "n3" and self.index in self.wrong else super().hash(node)
+
+
+class TwoWrongEntries(CutLine):
+    wrong = (15, 18)
 
 
 class BriefLeaders(Logs):
@@ -94,6 +116,13 @@ class Behind(Replicated):
 
     def applied(self, node):
         return min(3, self.index) if node.name == "n3" and self.age_s() < self.until_s else self.index
+
+
+class BehindBesideBusy(Behind):
+    async def status(self, node):
+        if node.name == "n1" and 10 < self.age_s() < 11:
+            raise OSError("busy")
+        return await super().status(node)
 
 
 class BacksOff(Behind):

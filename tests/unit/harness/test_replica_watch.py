@@ -23,6 +23,8 @@ IDLE = fault("idle", lasts=2, params="")
         ("BriefLeaders", None),
         ("BriefRivals", "two leaders in one term"),
         ("Behind", "never caught up"),
+        ("BehindBesideBusy", "never caught up"),
+        ("LogsMore", None),
         ("BacksOff", None),
         ("Crawls", None),
         ("LearnsWithNextEntry", None),
@@ -71,3 +73,9 @@ def test_an_outage_is_an_anomaly_only_against_a_promise(tmp_path, system, verdic
 def test_a_deleted_key_stays_deleted(tmp_path, system, verdict):
     """The key that comes back has a value that was once right."""
     assert run(tmp_path, system, fault(at=4), rate=100.0).summary.verdict == verdict
+
+
+@pytest.mark.parametrize(("system", "found"), [("CutLine", set()), ("TwoWrongEntries", {"divergence"})])
+def test_a_kill_excuses_one_logged_digest(tmp_path, system, found):
+    """It may have cut that line short."""
+    assert kinds(run(tmp_path, system, fault(at=0.3, lasts=0.2, params='target = "one", nodes = ["n3"]'))) == found

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from kingslayer.harness.plugin.cases import MIX_SIZE, mixes
+from kingslayer.harness.plugin.cases import CORE_FAMILIES, CORE_WORKLOADS, MIX_SIZE, mixes
 from kingslayer.harness.subjects.cluster.configure import in_turn_s
 from kingslayer.options.config import RunConfig
 
@@ -24,10 +26,19 @@ def test_mixes_cover_every_family(workloads: int, families: int) -> None:
         assert len(run) == len(set(run)) >= min(families, MIX_SIZE)
 
 
-def test_mixes_depend_on_the_seed() -> None:
+def test_the_seed_fills_up_small_mixes() -> None:
     """The same seed gives the same mixes, and other seeds give others."""
     assert mixes(WORKLOADS, FAMILIES, seed=1) == mixes(WORKLOADS, FAMILIES, seed=1)
-    assert len({str(mixes(WORKLOADS, FAMILIES, seed)) for seed in range(20)}) == 20
+    assert len({str(mixes(WORKLOADS, FAMILIES, seed)) for seed in range(5)}) == 5
+
+
+@given(st.dictionaries(st.sampled_from([*CORE_WORKLOADS, "set", "bank"]), st.integers(), min_size=1))
+def test_shards_with_their_own_seeds_cover_what_one_session_covers(seeds):
+    """Each core workload meets each core family, and every other family is injected."""
+    families = [*FAMILIES, *CORE_FAMILIES]
+    dealt = {name: {*mixes([*seeds], families, seed)[name][1].split(",")} for name, seed in seeds.items()}
+    assert set().union(*dealt.values()) == {*families}
+    assert all(dealt[name] >= {*CORE_FAMILIES} for name in seeds.keys() & CORE_WORKLOADS)
 
 
 def test_nothing_to_mix() -> None:

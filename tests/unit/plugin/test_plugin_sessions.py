@@ -289,7 +289,7 @@ def test_a_single_workload_gets_every_family(pytester: pytest.Pytester) -> None:
         """
     )
     options = ("--cluster-system=locks:Locks", "--cluster-backend=simulated", "--cluster-rate=30", "--cluster-seed=1")
-    pytester.runpytest("--cluster=3", *options, "-k", "test_workload").assert_outcomes(passed=1)
+    pytester.runpytest("--cluster=3", *options, "-k", "test_workload[lock]").assert_outcomes(passed=1)
     record = json.loads((pytester.path / "store/latest/run.json").read_text())
     assert {step["kind"] for step in record["schedule"]["steps"]} == {*record["config"]["nemesis"]}
     assert len(record["config"]["nemesis"]) > 4

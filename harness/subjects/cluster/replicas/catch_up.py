@@ -60,6 +60,7 @@ class CatchUpWait:
     def __post_init__(self) -> None:
         self._now_s = asyncio.get_running_loop().time
         self._replicas: dict[str, _Replica] = {}
+        self._initial: dict[str, int] = {}
         self._target: int | None = None
         self._nudged_s: float | None = None
 
@@ -89,9 +90,12 @@ class CatchUpWait:
     async def _look(self) -> None:
         indexes, _ = await asyncio.gather(self.indexes(), self.logs.read())
         now_s, quorum = self._now_s(), len(self.names) // 2 + 1
-        if len(indexes) >= quorum:
-            reached = sorted(indexes.values())[-quorum]
-            self._target = reached if self._target is None else min(self._target, reached)
+        if self._nudged_s is None:
+            self._initial = indexes | self._initial
+        if len(self._initial) >= quorum:
+            highest = max(self._initial.values())  # a fixed ceiling, because an index may grow without clients
+            reached = sorted((self._initial | indexes).values())[-quorum]
+            self._target = max(self._target or 0, min(highest, reached))
         for name, index in indexes.items():
             if (known := self._replicas.get(name)) is None or index > known.index:
                 known = self._replicas[name] = _Replica(index, now_s, now_s, now_s, self.logs.installs[name])

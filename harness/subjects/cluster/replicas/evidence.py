@@ -15,7 +15,7 @@ class Evidence:
     """The record of one run's replicas.
 
     Attributes:
-        agreements: by node, how many of its digests equalled another node's.
+        agreements: by node, how many of its digests equalled another node's. If digests are logged, only those count.
         has_indexes: the statuses have the applied indexes, so no other source is recorded.
     """
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable
 from typing import Final
 
 from kingslayer.api.capabilities import NodeDigest
@@ -26,33 +27,46 @@ INSTALLED: Final = re.compile(
 class LoggedDigests:
     """Finds the first index for which two logs have different digests.
 
-    A kill can cut a buffered line short. So after a restart, a difference counts only if a node's next line differs,
-    too.
+    A kill can cut a buffered line short. So each restart excuses one difference with a node that has restarted, unless
+    the next line differs, too. Of several lines in a row with one index, only the first is compared.
+
+    Args:
+        restarts: returns how often a node has restarted.
     """
 
-    def __init__(self, evidence: Evidence) -> None:
-        self._evidence = evidence
+    def __init__(self, evidence: Evidence, restarts: Callable[[str], int]) -> None:
+        self._evidence, self._restarts = evidence, restarts
         self._first: OrderedDict[int, tuple[str, str]] = OrderedDict()
         self._unconfirmed: dict[str, tuple[int, dict[str, NodeDigest]]] = {}
+        self._doubted: dict[str, set[int]] = defaultdict(set)
         self._lowest: dict[str, int] = {}
+        self._latest: dict[str, int] = {}
 
-    def add(self, node: str, index: int, digest: str, *, may_be_cut: bool) -> None:
+    def add(self, node: str, index: int, digest: str) -> None:
         """Compare one line with the first one for its index."""
+        is_repeated, self._latest[node] = self._latest.get(node) == index, index
         other, expected = self._first.setdefault(index, (node, digest))
         if len(self._first) > INDEXES_MAX:
             self._first.popitem(last=False)
-        if other == node:
+        if other == node or is_repeated:
             return
         before = self._unconfirmed.pop(node, None)
         if digest == expected:
             self._evidence.agreements.update((node, other))
             return
         self._unconfirmed[node] = index, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)}
-        if not may_be_cut or (before and before[0] != index):
+        if before or not self._may_be_cut(index, node, other):
             index, both = before or self._unconfirmed[node]
             if index < self._lowest.get(node, index + 1):
                 self._lowest[node] = index
                 self._evidence.differ(LOGGED, both)
+
+    def _may_be_cut(self, index: int, *nodes: str) -> bool:
+        """Either line may be the cut one, so each node's differences are counted against all restarts."""
+        self._doubted[nodes[0]].add(index)
+        return any(map(self._restarts, nodes)) and len(self._doubted[nodes[0]]) <= sum(
+            map(self._restarts, self._latest)
+        )
 
 
 class ReplicaLogs:
@@ -69,8 +83,8 @@ class ReplicaLogs:
         self._cluster, self._evidence = cluster, evidence
         self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines)
         self._patterns = cluster.info.digest_patterns()
-        self._digests = LoggedDigests(evidence)
-        self._starts = self._count_starts()
+        self._digests: dict[object, LoggedDigests] = defaultdict(lambda: LoggedDigests(evidence, self._restarts))
+        self._starts = {name: node.starts for name, node in cluster.nodes.items()}
         self._leaders: set[tuple[str | None, int, str]] = set()
         self._reading = asyncio.Lock()
         self.installs = Counter[str]()
@@ -97,16 +111,16 @@ class ReplicaLogs:
                 value = {"term": line.term, "leader": line.leader, "line": line.line}
                 self._evidence.recorder.record(f"{ELECTED}:{line.node}", "ok", ELECTED, line.node, line.key, value)
 
-    def _count_starts(self) -> int:
-        return sum(node.starts for node in self._cluster.nodes.values())
+    def _restarts(self, node: str) -> int:
+        return self._cluster.nodes[node].starts - self._starts[node]
 
     def _read_digests(self, node: str, text: str) -> None:
-        index, may_be_cut = None, self._count_starts() != self._starts
+        index = None
         for line in text.splitlines() if self._patterns else ():
             for match in filter(None, (pattern.search(line) for pattern in self._patterns)):
                 if (index := index_in(match["at"])) is not None:
-                    self._digests.add(node, index, match["digest"], may_be_cut=may_be_cut)
-                elif not may_be_cut:
+                    self._digests[match.re, match.groupdict().get("key")].add(node, index, match["digest"])
+                elif not self._restarts(node):
                     what = f"a pattern for digests matched the index {match['at']!r}, which is not a number"
                     raise ContractError(what, r"write the group as (?P<at>\d+)")
         self._evidence.applied(node, index)

@@ -83,7 +83,7 @@ class DigestPoller:
         for same in _by_state(found):
             if len({digest.digest for digest in same.values()}) > 1:
                 await self._confirm(same)
-            elif len(same) > 1:
+            elif len(same) > 1 and not self._cluster.info.digest_lines:
                 self._evidence.agreements.update(same.keys())
 
     async def _settled(self, found: Digests) -> Digests:

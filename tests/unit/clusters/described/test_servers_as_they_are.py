@@ -179,7 +179,7 @@ def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
 
 @pytest.mark.netns
 @pytest.mark.parametrize(
-    ("top", "start", "sizes"), [("", "x", {1, 3, 5}), ("", "x {others}", {3, 5}), ("nodes_min = 4", "x", {4, 5})]
+    ("top", "start", "sizes"), [("", "x", {1, 3, 4, 5}), ("", "x {others}", {3, 4, 5}), ("nodes_min = 4", "x", {4, 5})]
 )
 def test_a_hunt_chooses_no_cluster_that_is_too_small(top, start, sizes, tmp_path):
     """A command with {others} gets three nodes at least, and only the faults in `survives` are chosen."""
