@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
@@ -24,6 +24,8 @@ SAMPLES_MIN: Final = 10
 WINDOW_S: Final = 0.5
 SLOW_WINDOW_S: Final = 2.0
 WINDOW_MAX_S: Final = 15.0
+OFTEN: Final = 35
+"""Somewhat fewer tries than those after which a verdict needs a success, because the clients are not done yet."""
 
 
 class Sample(NamedTuple):
@@ -76,12 +78,18 @@ class Meter:
     def __init__(self, untimed: Collection[str], now_ns: Callable[[], int]) -> None:
         self.succeeded_ns: dict[str, int] = {}
         self.node, self.latency_s = "", 0.0
+        self._tries = Counter[str]()
         self._untimed, self._now_ns = untimed, now_ns
         self._samples: list[Sample] | None = None
         self._since_ns = self._answers = 0
 
+    def lacks_a_success(self) -> bool:
+        """Return whether an operation was tried often, and has never succeeded."""
+        return any(count >= OFTEN and f not in self.succeeded_ns for f, count in self._tries.items())
+
     def note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         """Record a finished operation."""
+        self._tries[call.f] += 1
         if outcome == "ok":
             self.succeeded_ns[call.f], self.node = max(began_ns, self.succeeded_ns.get(call.f, 0)), node
         if self._samples is not None:

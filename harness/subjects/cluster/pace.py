@@ -199,7 +199,9 @@ class Pace:
         if "time_limit" in config.adapts:
             wanted = OK_WANTED if "rate" in config.adapts else min(OK_WANTED, config.rate * config.time_limit_s / 4)
             end_s = self._now_s() + config.time_limit_s + self._patience_s
-            while counts["ok"] < wanted and self._now_s() < end_s and not self._has_given_up:
+            while counts["ok"] < wanted or self._meter.lacks_a_success():
+                if self._now_s() >= end_s or self._has_given_up:
+                    return
                 await asyncio.sleep(POLL_S)
 
     async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:

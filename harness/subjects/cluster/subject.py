@@ -141,7 +141,9 @@ class ClusterSubject(Subject):
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
 
     def _shorten(self, run: Run, done: int) -> float | None:
-        """Drop the episodes that only an unknown leader needs, if they come next. Return the new time limit then."""
+        """Return a time limit if no more episodes are needed: a replica is stuck, or the leader has become known."""
+        if self._replicas and self._replicas.has_found:
+            return self.config.time_limit_s
         if self._if_aimed is None or self._if_aimed[1] != done or self._aim.has_taken_turns:
             return None
         self.config = replace(self.config, time_limit_s=self._if_aimed[0])

@@ -64,6 +64,15 @@ class LateAndForgetful(Intercepted, Forgetful):
         return await method(*args)
 
 
+class LateCas(Intercepted):
+    """It is correct, but no cas succeeds in its first 15 s."""
+
+    async def call(self, name, method, *args):
+        if name == "cas" and now_s() < self.booted_s + 15:
+            raise Definite("contention")
+        return await method(*args)
+
+
 class SlowRestart(Intercepted):
     """It is correct, and needs 9 s after each restart."""
 

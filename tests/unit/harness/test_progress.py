@@ -183,3 +183,13 @@ def test_no_further_fault_repairs_a_hanging_cluster(tmp_path):
     """The second kill would hide the deadlock."""
     result = run(tmp_path, "HangsUntilNextRestart", nemesis=("kill",), interval_s=2.5, time_limit_s=7.5)
     assert (kinds(result), len(result.history.faults)) == ({"stuck"}, 1)
+
+
+@pytest.mark.parametrize(("adapts", "verdict"), [(("time_limit",), "valid"), ((), "error")])
+def test_a_run_goes_on_until_each_operation_has_succeeded(tmp_path, monkeypatch, adapts, verdict):
+    """A time limit that the user gave is kept."""
+    monkeypatch.setattr(pace.recovery, "is_virtual", lambda config: False)
+    assert (
+        run(tmp_path, "LateCas", nemesis=("pause",), interval_s=2.0, rate=100.0, adapts=adapts).summary.verdict
+        == verdict
+    )

@@ -35,6 +35,9 @@ class ReplicaWatch:
 
     Args:
         canary: of the workload. It is the one write that a replica may need to catch up.
+
+    Attributes:
+        has_found: a replica is stuck.
     """
 
     def __init__(
@@ -51,7 +54,7 @@ class ReplicaWatch:
         self._logs = ReplicaLogs(cluster, self._evidence)
         self._waiting = asyncio.Lock()
         self._numbers = itertools.count()
-        self._has_indexes = self._has_found = False
+        self._has_indexes = self.has_found = False
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
         """Return the jobs that run beside the clients. `has_idle` says whether a fault stops those."""
@@ -73,7 +76,7 @@ class ReplicaWatch:
             self._faults.longest_s if self._faults else 0
         )
         async with self._waiting:
-            if self._has_indexes and not self._has_found:
+            if self._has_indexes and not self.has_found:
                 wait = CatchUpWait(
                     tuple(cluster.names),
                     self._run.recorder,
@@ -84,7 +87,7 @@ class ReplicaWatch:
                     bound_s * slowdown,
                     slowdown,
                 )
-                self._has_found = await wait.run()
+                self.has_found = await wait.run()
 
     async def close(self) -> None:
         """Read the rest of the logs, and record how much was compared."""

@@ -1,0 +1,84 @@
+"""The suite on several real clusters at a time, beside a repository's own tests."""
+
+import signal
+import socket
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from kingslayer.platforms.processes import family
+from tests.real.judged import COMMAND
+from tests.real.own_cache import environment
+from tests.real.test_plain_servers import described
+from tests.real.waiting import until_now
+
+pytestmark = pytest.mark.netns
+
+
+@contextmanager
+def session(folder, *options, chosen="[register] or [set]"):
+    """Run pytest on a server that keeps everything in memory."""
+    system = described(folder)[0]
+    argv = [COMMAND.with_name("pytest"), "--cluster=1", f"--cluster-system={system}", "--cluster-backend=netns"]
+    argv += ["--cluster-jobs=2", "--cluster-seed=1", "--cluster-rate=50", "--junitxml=junit.xml", "-k", chosen]
+    with subprocess.Popen([*argv, *options], cwd=folder, env=environment(folder, system)) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def results(folder):
+    """Return what each test has besides its properties, such as a failure."""
+    cases = ElementTree.parse(folder / "junit.xml").iter("testcase")
+    return {case.get("name"): [part.tag for part in case if part.tag != "properties"] for case in cases}
+
+
+def wait_for_both(folder, text, count=1):
+    def has_come():
+        return sum(path.read_text().count(text) >= count for path in folder.glob("store/*/2*/history.jsonl")) == 2
+
+    until_now(has_come, "both runs are under way", 90)
+
+
+def test_unit_tests_keep_their_network(tmp_path):
+    """That holds although a test that comes before them in the file starts the cluster."""
+    with socket.create_server(("127.0.0.1", 0)) as service:
+        unit = f"def test_unit(): __import__('socket').create_connection({service.getsockname()}).close()"
+        (tmp_path / "test_own.py").write_text(f"def test_nodes(cluster): cluster.boot()\n{unit}")
+        options = ("--cluster-nemesis=none", "--cluster-time-limit=2")
+        with session(tmp_path, *options, chosen="test_own or [register] or [set]") as process:
+            assert process.wait() == 0
+    assert [*results(tmp_path).values()] == [[]] * 4
+
+
+def test_ctrl_c_reports_what_every_running_test_has_found(tmp_path):
+    """The test that has not begun is skipped."""
+    options = ("--cluster-nemesis=kill", "--cluster-time-limit=600", "--cluster-interval=2")
+    with session(tmp_path, *options, chosen="[register] or [append] or [lock]") as process:
+        wait_for_both(tmp_path, '"f":"heal"', 6)
+        process.send_signal(signal.SIGINT)
+        assert process.wait() == pytest.ExitCode.INTERRUPTED
+    assert [*results(tmp_path).values()] == [["failure"], ["failure"], ["skipped"]]
+
+
+def test_a_timeout_ends_its_run_with_the_logs(tmp_path):
+    """With -x, the other run ends in order, too."""
+    with session(tmp_path, "--cluster-nemesis=none", "--cluster-time-limit=600", "--timeout=999", "-x") as process:
+        wait_for_both(tmp_path, '"f":"read"', 30)
+        process.send_signal(signal.SIGALRM)
+        assert process.wait() == 1
+    assert "report.html" in (tmp_path / "junit.xml").read_text()
+    assert len([*tmp_path.glob("store/*/2*/nodes/n1/server.log")]) == 2
+
+
+def test_no_cluster_outlives_a_killed_session(tmp_path):
+    """Its processes notice that their parent is gone."""
+    with session(tmp_path, "--cluster-nemesis=none", "--cluster-time-limit=600") as process:
+        wait_for_both(tmp_path, '"f":"read"')
+        started = [Path(f"/proc/{pid}/exe") for pid in family("", -1, [process.pid])]
+    assert len(started) > 4
+    until_now(lambda: not any(map(Path.exists, started)), "all processes have ended", 90)

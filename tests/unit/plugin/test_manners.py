@@ -1,0 +1,212 @@
+"""A session always tests something, keeps its budget, and works with the habits of pytest's users."""
+
+import json
+import signal
+import subprocess
+import sys
+from xml.etree import ElementTree
+
+import pytest
+
+from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES, CORE_WORKLOADS
+from kingslayer.harness.plugin.pacing import Pacing
+from kingslayer.harness.plugin.text import runs_of
+from kingslayer.nemesis import scenarios
+from kingslayer.workloads import WORKLOADS
+from tests.unit.plugin.test_plugin_sessions import LIGHT, eventually
+
+pytest_plugins = ["pytester"]
+
+UNSEEDED = ("--cluster=3", "--cluster-system=memory", "--cluster-time-limit=1", "--cluster-rate=100")
+MEMORY = (*UNSEEDED, "--cluster-seed=7")
+BUG = "--cluster-option=bug=stale-reads"
+SUITE = "kingslayer.workloads.suite"
+REGISTER = f"{SUITE}::test_workload[register]"
+UNIT = "def test_unit(): pass"
+
+
+def runs(result):
+    """Return the runs of a session that ran in this process."""
+    reports = result.reprec.getreports("pytest_runtest_logreport")
+    return [run for report in reports if report.when == "call" for run in runs_of(report.user_properties)]
+
+
+def collected(pytester, *options):
+    return [item.nodeid for item in pytester.inline_genitems(*options)[0]]
+
+
+def test_the_suite_runs_beside_unit_tests(pytester):
+    """It stays away if a test uses the cluster, or if only the ini file asks for one."""
+    pytester.makepyfile(test_unit=UNIT)
+    pytester.runpytest(*MEMORY, BUG, "-x").assert_outcomes(passed=1, failed=1)
+    pytester.runpytest("-ocluster=3", *MEMORY[1:]).assert_outcomes(passed=1)
+    pytester.makepyfile(test_own="def test_own(cluster): pass")
+    assert len(collected(pytester, *MEMORY)) == 2
+
+
+@pytest.mark.parametrize("workers", [(), ("-n1", *LIGHT)])
+@pytest.mark.parametrize(
+    ("test", "code"),
+    [
+        (UNIT, 1),
+        ("def test_it(run_workload): pass", 1),
+        ("import pytest\ndef test_it(cluster): pytest.skip()", 1),
+        ("def test_it(request): request.getfixturevalue('cluster').boot()", 0),
+    ],
+)
+def test_a_session_that_tested_no_cluster_fails(pytester, workers, test, code):
+    """It says what to type."""
+    result = pytester.runpytest(*MEMORY, *workers, pytester.makepyfile(test))
+    assert (result.ret, f"--pyargs {SUITE}" in result.stdout.str()) == (code, bool(code))
+
+
+def test_the_core_workloads_meet_the_core_faults(pytester):
+    """They are really injected, and so is a family that `all` leaves out."""
+    chosen = " or ".join(f"[{name}]" for name in (*CORE_WORKLOADS, "rolling-restart"))
+    options = ("--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-rate=30", "--cluster-seed=1")
+    result = pytester.runpytest("--cluster=3", *options, "-k", chosen)
+    assert result.ret == 0
+    assert [{*run.injected.split(",")} for run in runs(result)] == [{*CORE_FAMILIES}] * 4 + [{"rolling-restart"}]
+
+
+@pytest.mark.parametrize(("strict", "outcome"), [((), "skipped"), (("--cluster-strict",), "failed")])
+def test_a_missed_scenario_gets_more_episodes(pytester, strict, outcome):
+    """These nodes never report a new leader."""
+    pytester.makepyfile(
+        steady="""
+        from kingslayer import NodeStatus
+        from kingslayer.clusters.systems.memory import Memory
+
+        class Steady(Memory):
+            async def status(self, node):
+                return NodeStatus("leader" if node.name == "n1" else "follower", leader="n1")
+        """
+    )
+    options = ("--cluster-system=steady:Steady", "--cluster-time-limit=5", "-k", "leader-in-minority-register")
+    result = pytester.runpytest(*MEMORY, *options, *strict)
+    first, second = (int(run.faults_verified.partition("/")[0]) for run in runs(result))
+    assert (result.parseoutcomes()[outcome], result.ret, second > first) == (1, 1, True)
+
+
+def late_after(monkeypatch, count):
+    """Let the budget end after this many runs."""
+    seen = set()
+
+    def is_late(_):
+        return len(seen) >= count
+
+    def counted(self, item, case, further, runner=Pacing._runner):
+        seen.add((case.nodeid, further))
+        return runner(self, item, case, further)
+
+    monkeypatch.setattr(Pacing, "_is_late", is_late)
+    monkeypatch.setattr(Pacing, "_runner", counted)
+
+
+def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):
+    """The others are listed. One test runs however short it is."""
+    assert {*BEST_FIRST} <= {*WORKLOADS, *scenarios.FILES}
+    assert len(runs(pytester.runpytest(*MEMORY, "--cluster-budget=0.001s"))) == 1
+    late_after(monkeypatch, 2)
+    result = pytester.runpytest(*MEMORY, "--cluster-budget=1h", "--cluster-time-limit=4", "-rs")
+    assert [run.workload for run in runs(result)] == ["register", "lock"]
+    result.stdout.fnmatch_lines(["SKIPPED*--cluster-budget*"])
+
+
+@pytest.mark.parametrize(("bug", "outcome", "kept"), [((), "passed", 1), ((BUG,), "failed", 3)])
+def test_a_long_budget_goes_to_further_seeds(pytester, monkeypatch, bug, outcome, kept):
+    """They are those of the next sessions. Only their failures stay on disk."""
+    late_after(monkeypatch, 4)
+    result = pytester.runpytest(*MEMORY, *bug, "--cluster-budget=1h", "--pyargs", REGISTER)
+    result.assert_outcomes(**{outcome: 2})
+    assert len([*pytester.path.glob("store/*/2*/run.json")]) == kept
+    (again,) = runs(pytester.runpytest(*MEMORY, "--cluster-seed=9", "--pyargs", REGISTER))
+    assert [run.seed == again.seed for run in runs(result)] == [False, False, True]
+
+
+@pytest.mark.parametrize("option", ["--cluster-budget=5", "--cluster-jobs=0", "--cluster-jobs=many"])
+def test_a_wrong_budget_or_number_of_jobs_is_refused(pytester, option):
+    """No test runs."""
+    assert pytester.runpytest(*MEMORY, option).ret == pytest.ExitCode.USAGE_ERROR
+
+
+def test_last_failed_keeps_the_seed_of_each_test(pytester):
+    """That holds beside a failed unit test, and for failures of different sessions. A given seed wins."""
+    pytester.makepyfile(test_unit="def test_unit(): assert False")
+    first = runs(pytester.runpytest(*MEMORY, BUG, "-k", "unit or [register]"))
+    first += runs(pytester.runpytest(*UNSEEDED, BUG, "--cluster-seed=8", "-k", "[append]"))
+    again, other = (runs(pytester.runpytest(*UNSEEDED, BUG, "--lf", *seed)) for seed in ((), ["--cluster-seed=9"]))
+    assert [(run.seed, run.nemesis) for run in again] == [(run.seed, run.nemesis) for run in first]
+    assert other[0].seed != first[0].seed
+
+
+@pytest.mark.parametrize("named", [(), ("--pyargs", SUITE)])
+def test_the_suite_has_one_id(pytester, named):
+    """It works with --deselect and in JUnit, and does not depend on the seed."""
+    pytester.makeini("[pytest]")
+    ids = collected(pytester, *MEMORY, *named)
+    assert ids == collected(pytester, *MEMORY, "--cluster-seed=8")
+    others = [f"--deselect={other}" for other in ids if other != REGISTER]
+    pytester.runpytest(*MEMORY, *named, *others, "--junitxml=junit.xml")
+    (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
+    assert f"{case.get('classname')}::{case.get('name')}" == REGISTER
+
+
+def latest_config(pytester):
+    return json.loads((pytester.path / "store/latest/run.json").read_text())["config"]
+
+
+def test_repeated_options_add_up(pytester):
+    """So do repeated faults."""
+    repeated = (BUG, "--cluster-option=cas=no", "--cluster-nemesis=kill", "--cluster-nemesis=pause")
+    pytester.runpytest(*MEMORY, *repeated, "--pyargs", REGISTER)
+    config = latest_config(pytester)
+    assert (config["options"], config["nemesis"]) == ({"bug": "stale-reads", "cas": "no"}, ["kill", "pause"])
+
+
+@pytest.mark.skipif(pytest.version_tuple < (9,), reason="native TOML came with pytest 9")
+@pytest.mark.parametrize(("file", "table"), [("pyproject", "tool.pytest"), ("pytest", "pytest")])
+def test_native_toml_may_have_its_own_types(pytester, file, table):
+    """Numbers, booleans and lists read like their strings."""
+    values = 'cluster = 3\ncluster_time_limit = 1.5\ncluster_exact = false\ncluster_nemesis = ["kill", "pause"]'
+    pytester.makefile(".toml", **{file: f'[{table}]\ncluster_system = "memory"\ncluster_seed = 0\n{values}'})
+    pytester.runpytest("--pyargs", REGISTER).assert_outcomes(passed=1)
+    config = latest_config(pytester)
+    assert (config["nodes"], config["time_limit_s"], config["nemesis"]) == (3, 1.5, ["kill", "pause"])
+
+
+@pytest.mark.parametrize("call", ["run_workload()", "cluster.boot()", "await asyncio.to_thread(run_workload)"])
+def test_an_async_test_gets_a_clear_error(pytester, call):
+    """The next test can still use the cluster."""
+    pytester.makepyfile(f"""
+        import asyncio
+
+        def test_async(cluster, run_workload):
+            async def body():
+                {call}
+            asyncio.run(body())
+
+        def test_next(run_workload):
+            run_workload()
+    """)
+    result = pytester.runpytest(*MEMORY, "-Werror")
+    result.assert_outcomes(failed=1, passed=1)
+    result.stdout.fnmatch_lines(["E *UsageError*"])
+
+
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 2), (signal.SIGTERM, 2), (signal.SIGALRM, 1)])
+def test_a_signal_or_a_timeout_loses_no_failure(pytester, number, code):
+    """JUnit has the anomaly, and the store has the report and the logs."""
+    latest = pytester.path / "store/latest"
+    options = (*MEMORY, BUG, "--cluster-time-limit=9999", "--cluster-nemesis=none", "--junitxml=junit.xml")
+    argv = [sys.executable, "-m", "pytest", *LIGHT, *options, "--timeout=999", "--pyargs", REGISTER]
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as process:
+        try:
+            eventually(lambda: any(path.stat().st_size > 50_000 for path in latest.glob("history.jsonl")))
+            process.send_signal(number)
+            assert process.wait(60) == code
+        finally:
+            process.kill()
+    (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
+    assert "stale read" in case.find("failure").text
+    assert all((latest / name).exists() for name in ("report.html", "nodes/n1/server.log"))
