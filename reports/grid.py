@@ -15,6 +15,7 @@ class Entry(NamedTuple):
     verdict: str
     text: str
     link: str
+    evidence: str = ""
 
 
 class Grid(NamedTuple):

@@ -26,6 +26,8 @@ settings.register_profile("soak", max_examples=1000, deadline=None, derandomize=
 settings.register_profile("fuzz", max_examples=100_000, deadline=None, suppress_health_check=SLOW)
 settings.load_profile("gate")
 os.environ.setdefault("KINGSLAYER_MIRROR", "none")  # servers come through package managers: tests ask no maker's site
+os.environ.pop("GITHUB_ACTIONS", None)  # inner sessions fail on purpose, and must not report to a real job
+os.environ.pop("GITHUB_STEP_SUMMARY", None)
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin in every process that imports numpy
 
 # `&` in a script and nohup ignore these signals. The commands that tests end with them would inherit that.

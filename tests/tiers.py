@@ -31,7 +31,7 @@ SLOW_FILES = {
         shared_locks_and_periods silent_nodes times_to_live worker_programs workers_evidence wrong_systems
     """,
     "unit/kernel/formats/": "check_files formats_agree",
-    "unit/plugin/": "manners plugin_sessions",
+    "unit/plugin/": "ci_recipes session_page manners plugin_sessions",
     "unit/team/": "bugs mcp task_order tasks",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""

@@ -25,7 +25,14 @@ def _fixtures(item: pytest.Item) -> set[str]:
     return set(getattr(item, "fixturenames", ()))
 
 
-def _needs_cluster(item: pytest.Item) -> bool:
+def reports_results(config: pytest.Config) -> bool:
+    """Return whether this process gets the results of tests: it is not a worker of xdist, and does not only list."""
+    modes = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test", "cacheshow")
+    return not (hasattr(config, "workerinput") or any(getattr(config.option, mode, False) for mode in modes))
+
+
+def needs_cluster(item: pytest.Item) -> bool:
+    """Return whether a test has a fixture that uses the cluster."""
     return not _fixtures(item).isdisjoint(("cluster", "run_workload"))
 
 
@@ -56,7 +63,7 @@ class Collection:
     def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> Generator[None]:
         """Add the suite before other plugins select tests. If the user chooses the faults, remove the scenarios."""
         if self._lacks_suite(session, items):
-            if not any(map(_needs_cluster, items)):
+            if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
         if not self._cluster.has_scenarios:
@@ -69,7 +76,7 @@ class Collection:
             return False
         if ".toml" in options.system(config) and not config.getini("cluster_testpaths"):
             return True
-        return not items or (bool(config.option.cluster) and not any(map(_needs_cluster, items)))
+        return not items or (bool(config.option.cluster) and not any(map(needs_cluster, items)))
 
     def pytest_report_collectionfinish(self) -> str:
         """Say that the suite was added."""
@@ -79,13 +86,13 @@ class Collection:
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Run the other tests first if the cluster takes the network away. Without root, there is no way back."""
         if self._cluster.cuts_network:
-            session.items.sort(key=_needs_cluster)
+            session.items.sort(key=needs_cluster)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Explain the failure of a test that another plugin has moved behind the start of the cluster."""
         report = yield
-        if report.failed and self._cluster.cuts_network and self._cluster.is_up and not _needs_cluster(item):
+        if report.failed and self._cluster.cuts_network and self._cluster.is_up and not needs_cluster(item):
             report.sections.append(("kingslayer", _NO_NETWORK))
         return report
 
@@ -106,7 +113,7 @@ class NeverEmpty:
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Mark the report of a test that has used the cluster. pytest-xdist sends the mark to its controller."""
         report = yield
-        has_asked = self._cluster.is_up and not self._was_up and not _needs_cluster(item)
+        has_asked = self._cluster.is_up and not self._was_up and not needs_cluster(item)
         vars(report)["has_used_cluster"] = has_asked or "cluster" in _fixtures(item)
         return report
 
@@ -120,10 +127,7 @@ class NeverEmpty:
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Change the exit code."""
-        config = session.config
-        modes = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test", "cacheshow")
-        is_exempt = hasattr(config, "workerinput") or any(getattr(config.option, mode, False) for mode in modes)
-        if session.exitstatus == pytest.ExitCode.OK and not (self._has_tested or is_exempt):
+        if session.exitstatus == pytest.ExitCode.OK and not self._has_tested and reports_results(session.config):
             session.exitstatus, self._has_failed = pytest.ExitCode.TESTS_FAILED, True
 
     @pytest.hookimpl(trylast=True)

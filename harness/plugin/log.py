@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.run.observer import Progress, Result
 from kingslayer.text.printable import visible
 
@@ -15,7 +16,7 @@ class Log:
 
     def phase(self, text: str) -> None:
         """Log what begins now."""
-        self._logger.info(visible(text))
+        self._logger.info(inert(visible(text)))
 
     def progress(self, progress: Progress) -> None:
         """Log the operations so far by outcome, and the active faults."""
@@ -23,7 +24,7 @@ class Log:
 
     def warn(self, text: str) -> None:
         """Log a problem."""
-        self._logger.warning(visible(text))
+        self._logger.warning(inert(visible(text)))
 
     def verdict(self, result: Result) -> None:
         """Log nothing: the test's result shows the verdict."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -159,7 +160,7 @@ class RunWorkload:
         except (UsageError, ContractError) as error:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:
-            run = describe(self._test(), config, self._seconds(start), result)
+            run = describe(self._test(), config, self._seconds(start), result, sys.exception())
             known = self._known(result) if result else ""
             self._item.user_properties += (run._replace(verdict="known") if known else run).as_pairs()
         if known:

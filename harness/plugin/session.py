@@ -101,7 +101,7 @@ class ClusterSession:
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
         self._families = self.config.nemesis if self._chosen else survived
-        self._impossible = session.impossible(self.config)
+        self.impossible = session.impossible(self.config)
         self._workloads = workloads_for_bug(session.system, config.options.get("bug"))
         if "queue" in session.system.facets and not is_store(session.system, self._workloads):
             self._workloads = [*dict.fromkeys((*self._workloads, "queue"))]
@@ -184,7 +184,7 @@ class ClusterSession:
         """Return the families that fit the system, and that neither a mix nor a scenario injects."""
         played = (scenarios.shipped(case.values[1]) for case in self.scenario_cases() if not case.marks)
         done = {*self._families, *(name for scenario in played for name in scenario.families())}
-        done |= {IDLE, *unmixed(self.system, self._impossible)}
+        done |= {IDLE, *unmixed(self.system, self.impossible)}
         return [
             name
             for name, family in nemesis.FAMILIES.items()
@@ -199,7 +199,7 @@ class ClusterSession:
             scenario = scenarios.shipped(name)
             if not (scenario.facts.suite and concerns(scenario, system)):
                 continue
-            if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self._impossible):
+            if why := why_unfit(scenario, system, resized(self.config, scenario).nodes, fitting, self.impossible):
                 found.append(pytest.param("", name, id=name, marks=pytest.mark.skip(f"{UNFIT}: {why}")))
             else:
                 found += [

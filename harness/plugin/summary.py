@@ -1,58 +1,168 @@
-"""What a session says at its end."""
+"""What a session leaves behind: its page, the last lines in the terminal, and its results in GitHub Actions."""
 
 from __future__ import annotations
 
+import secrets
+import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
-from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.api.errors import HarnessError
+from kingslayer.harness.batch.sessions import formats
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, Record
+from kingslayer.harness.plugin import github, options
+from kingslayer.harness.plugin.collection import reports_results
+from kingslayer.harness.plugin.scope import scope_of
+from kingslayer.harness.plugin.session import ClusterSession
+from kingslayer.harness.plugin.tally import Tally
+from kingslayer.harness.plugin.text import near
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.platforms.files import point_link
 from kingslayer.reports.words import amount
-from kingslayer.text.printable import visible
+from kingslayer.text.printable import one_line, visible
 from kingslayer.workloads import suite
 
+VALID_LINES_MAX: Final = 20
+"""If a session has more valid runs, only `-v` lists them."""
+_SAVE_EVERY_S: Final = 10.0
 _COLOURS: Final = {"valid": "green", "invalid": "red"}
 
 
 class SessionSummary:
-    """The plugin that reports the runs of a session."""
+    """The plugin that reports the results of a session."""
 
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Show one line for each run, and one for each reason for which scenarios were skipped."""
-        runs, unplayed = list(_runs(terminalreporter)), _unplayed(terminalreporter)
-        if not runs and any(report.when == "collect" for report in terminalreporter.stats.get("error", ())):
+    def __init__(self, cluster: ClusterSession, config: pytest.Config) -> None:
+        self._cluster, self._config, self._tally = cluster, config, Tally(config)
+        config.pluginmanager.register(self._tally)
+        started = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+        self._folder = options.store(config) / f"{PREFIX}{started}"
+        self._start_s = self._saved_s = time.monotonic()
+        self._record: Record | None = None
+        self._overview: Overview | None = None
+        self._last_line = self._stopped = self._token = ""
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionstart(self) -> None:
+        """Begin, unless only the ini file asks for a cluster: such a session may have nothing but unit tests."""
+        if self._config.option.cluster:
+            self._begin()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Save the record now and then, so that a killed session keeps what it has found."""
+        if getattr(report, "needs_cluster", False) or report.nodeid in self._tally.runs:
+            self._begin()
+            if self._record and (report.failed or time.monotonic() > self._saved_s + _SAVE_EVERY_S):
+                self._save(self._record)
+
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        """Note why the session ends early. pytest also calls this hook for `pytest.exit`."""
+        self._stopped = visible(str(excinfo.value)) or "it was interrupted"
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Write the results."""
+        if self._record:
+            self._overview = self._write(
+                replace(self._record, exit_code=int(session.exitstatus), stopped=self._stopped)
+            )
+            if github.is_active():
+                self._tell_github(self._overview)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
+        """After pytest's own summary, list the runs, and sum them up."""
+        yield
+        errors = terminalreporter.stats.get("error", ())
+        if not self._tally.runs and any(report.when == "collect" for report in errors):
             hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
             terminalreporter.write_line(f"hint: {hint}", yellow=True)
-        if not (runs or unplayed):
+        if self._overview:
+            terminalreporter.section("consistency")
+            details = [*self._details()]
+            headline, *rest = formats.lines(self._overview)
+            for line, verdict in (*details, *[("", "")] * bool(details), (headline, self._overview.status[1])):
+                terminalreporter.write_line(visible(line), **{_COLOURS.get(verdict, "yellow"): True})
+            for line in (*rest, one_line(self._last_line)):
+                terminalreporter.write_line(line)
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_unconfigure(self) -> None:
+        """Let GitHub's runner obey commands again."""
+        if self._token:
+            self._print(f"::{self._token}::")
+
+    def _begin(self) -> None:
+        """Write an unfinished page, so that an older session's page never stands for a killed one."""
+        if self._record or not reports_results(self._config):
             return
-        terminalreporter.section("consistency")
-        for run in runs:
-            terminalreporter.write_line(run.line(), **{_COLOURS.get(run.verdict, "yellow"): True})
+        cluster = self._cluster
+        self._record = Record(
+            system=cluster.config.system_and_version(),
+            header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
+            scope=scope_of(cluster.system, cluster.impossible),
+        )
+        self._write(self._record)
+        with self._writing():
+            point_link(self._folder.with_name(LATEST), Path(self._folder.name), self._folder / LATEST)
+
+    def _save(self, record: Record) -> Record:
+        self._saved_s = time.monotonic()
+        record = replace(record, seconds=self._saved_s - self._start_s, cases=tuple(self._tally.cases.values()))
+        with self._writing():
+            RunFolder(self._folder).write_json(RECORD, record)
+        return record
+
+    def _write(self, record: Record) -> Overview:
+        overview = Overview([self._save(record)])
+        with self._writing():
+            self._last_line = f"results: {near(formats.write(self._folder, overview))}"
+        return overview
+
+    @contextmanager
+    def _writing(self) -> Iterator[None]:
+        """A full disk must not hide pytest's own report."""
+        try:
+            yield
+        except (OSError, HarnessError) as error:
+            self._last_line = f"the results were not stored: {getattr(error, 'message', error)}"
+
+    def _details(self) -> Iterator[tuple[str, str]]:
+        """Yield a line and its verdict for each run, and for each reason for which scenarios were skipped."""
+        runs = [run for runs in self._tally.runs.values() for run in runs]
+        valid = sum(run.verdict == "valid" for run in runs)
+        if is_brief := valid > VALID_LINES_MAX and self._config.option.verbose < 1:
+            yield f"VALID    {amount(valid, 'run')}; -v lists them", "valid"
+        yield from ((run.line(), run.verdict) for run in runs if not (is_brief and run.verdict == "valid"))
         for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
-            terminalreporter.write_line(visible(f"NOTE     in {amount(count, 'run')}, {doubt}"), yellow=True)
-        for why, names in unplayed.items():
-            terminalreporter.write_line(visible(f"SKIPPED  {', '.join(names)}: {why}"), yellow=True)
+            yield f"NOTE     in {amount(count, 'run')}, {doubt}", ""
+        unplayed: dict[str, list[str]] = {}
+        for case in self._tally.cases.values():
+            name = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
+            if name and case.state == "skipped":
+                unplayed.setdefault(case.why, []).append(name)
+        yield from ((f"SKIPPED  {', '.join(names)}: {why}", "") for why, names in unplayed.items())
 
+    def _tell_github(self, overview: Overview) -> None:
+        """Annotate the failures. Then switch commands off, because pytest is about to print what servers have said."""
+        failed = {test: case for test, case in self._tally.cases.items() if case.state == "failed"}
+        commands = [github.annotation(case.id, case.why, self._tally.places.get(test)) for test, case in failed.items()]
+        if not failed and overview.records[0].exit_code:
+            commands.append(github.annotation("kingslayer", "\n".join(formats.lines(overview))))
+        self._token = secrets.token_hex(16)
+        self._print("\n".join(["", *commands, f"::stop-commands::{self._token}"]))
+        try:
+            github.add_summary(formats.markdown(overview))
+        except OSError as error:
+            self._print(f"the step summary was not written: {error}")
 
-def _unplayed(reporter: pytest.TerminalReporter) -> dict[str, list[str]]:
-    """Return the scenarios that the suite has skipped, by reason."""
-    found: dict[str, list[str]] = {}
-    for report in reporter.stats.get("skipped", ()):
-        case = report.nodeid.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
-        if case and isinstance(report.longrepr, tuple):
-            found.setdefault(report.longrepr[2].removeprefix("Skipped: "), []).append(case)
-    return found
-
-
-def _runs(reporter: pytest.TerminalReporter) -> Iterator[RunProperties]:
-    """Yield each run of the session once. A test has up to three reports, and later ones repeat the runs."""
-    latest: dict[str, Sequence[tuple[str, object]]] = {}
-    for reports in reporter.stats.values():
-        for report in reports:
-            if isinstance(report, pytest.TestReport):
-                known = latest.get(report.nodeid, ())
-                latest[report.nodeid] = max(known, report.user_properties, key=len)
-    for properties in latest.values():
-        yield from runs_of(properties)
+    def _print(self, text: str) -> None:
+        if reporter := self._config.pluginmanager.get_plugin("terminalreporter"):
+            reporter.write_line(text)

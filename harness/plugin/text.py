@@ -38,6 +38,9 @@ class RunProperties(NamedTuple):
     store: str = ""
     injected: str = ""
     doubt: str = ""
+    verified: str = ""
+    cause: str = ""
+    error: str = ""
 
     def as_pairs(self) -> list[tuple[str, object]]:
         """Return the properties in the form of `item.user_properties`."""
@@ -50,7 +53,9 @@ class RunProperties(NamedTuple):
         return visible(f"{line}  {near(Path(self.store) / REPORT)}" if self.store else line)
 
 
-def describe(test: str, config: RunConfig, seconds: float, result: Result | None) -> RunProperties:
+def describe(
+    test: str, config: RunConfig, seconds: float, result: Result | None, error: BaseException | None = None
+) -> RunProperties:
     """Return a run's properties.
 
     Args:
@@ -58,6 +63,7 @@ def describe(test: str, config: RunConfig, seconds: float, result: Result | None
         config: with every default filled in.
         seconds: from its start to its verdict.
         result: None if the run ended without a verdict.
+        error: what ended such a run.
     """
     started = RunProperties(
         test=test,
@@ -71,7 +77,8 @@ def describe(test: str, config: RunConfig, seconds: float, result: Result | None
         seconds=f"{seconds:.1f}",
     )
     if result is None:
-        return started
+        message = visible(str(error or "")).partition("\n")[0].removeprefix("ERROR: ")
+        return started._replace(cause=str(getattr(error, "cause", None) or ""), error=message)
     faults = result.summary.faults
     return started._replace(
         verdict=result.summary.verdict,
@@ -80,6 +87,8 @@ def describe(test: str, config: RunConfig, seconds: float, result: Result | None
         store=str(result.folder.path),
         injected=",".join(sorted({fault.kind for fault in faults})),
         doubt=next((check.why for check in result.summary.checks if check.name == SITUATION), ""),
+        verified=",".join(fault.kind for fault in faults if fault.verified),
+        cause=str(result.summary.cause or ""),
     )
 
 

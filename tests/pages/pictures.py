@@ -6,6 +6,7 @@ The live page shows real nodes, so this needs network namespaces or Docker.
 from __future__ import annotations
 
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -21,6 +22,16 @@ def save(page: Page, name: str, height_px: int) -> None:
     page.evaluate("new Promise((done) => requestAnimationFrame(() => setTimeout(done)))")
     page.screenshot(path=ROOT / f"docs/images/{name}.png", clip={"x": 0, "y": 0, "width": 1280, "height": height_px})
     print(f"docs/images/{name}.png")
+
+
+def save_session(page: Page) -> None:
+    """Run the suite on a simulated system with a bug, and take the picture of its page."""
+    with tempfile.TemporaryDirectory() as folder:
+        options = ["system=coordinator", "backend=simulated", "option=bug=grant-to-the-dead", "rate=40", "seed=1"]
+        argv = [sys.executable, "-m", "pytest", "--cluster=5", *(f"--cluster-{option}" for option in options)]
+        subprocess.run([*argv, "-k", "test_workload"], cwd=folder, stdout=subprocess.DEVNULL, check=False)
+        page.goto(Path(folder, "store/latest-session/results.html").as_uri())
+        save(page, "session", 800)
 
 
 def main(store: Path) -> None:
@@ -40,6 +51,7 @@ def main(store: Path) -> None:
     stale = next(folder for folder in tries if (summary := folder.summary()) and summary.anomalies)
     with stage.serving(store) as server, stage.chromium() as browser:
         page = browser.new_page(viewport={"width": 1280, "height": 1000})
+        save_session(page)
         for name, url in (
             ("runs", server.url),
             ("campaign", f"{server.url}/campaign"),

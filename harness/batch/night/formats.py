@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
@@ -21,6 +21,7 @@ from kingslayer.text.quoting import chat_line
 
 JSON: Final = "results.json"
 HTML: Final = "results.html"
+MARKDOWN: Final = "summary.md"
 CHAT_ITEMS_MAX: Final = 5
 MARKDOWN_BYTES_MAX: Final = 900_000
 """GitHub refuses a job's summary of more than 1 MiB."""
@@ -34,7 +35,7 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     """
     files = RunFolder(folder)
     files.write_json(JSON, results)
-    files.write("summary.md", markdown(results, outcomes))
+    files.write(MARKDOWN, markdown(results, outcomes))
     files.write("summary.txt", "".join(f"{chat_line(line)}\n" for line in _lines(results, CHAT_ITEMS_MAX)))
     files.write("junit.xml", junit(results, outcomes))
     files.write(HTML, html(results, outcomes))
@@ -61,7 +62,12 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
         "known": [f"{finding.title}, in {finding.hits} of {amount(finding.runs, 'run')}" for finding in results.known],
     }
-    lines = [headline(results)]
+    return [headline(results), *listed(sorts, items_max)]
+
+
+def listed(sorts: Mapping[str, Sequence[str]], items_max: int | None) -> list[str]:
+    """Return up to `items_max` lines for each category, and one that counts the rest."""
+    lines = []
     for name, items in sorts.items():
         lines += [f"{name}: {item}" for item in items[:items_max]]
         if more := len(items) - len(items[:items_max]):
@@ -77,9 +83,13 @@ def _state(results: Results, outcome: Outcome) -> str:
     return "new" if any(stores.intersection(finding.stores) for finding in results.new) else "known"
 
 
-def markdown(results: Results, outcomes: Sequence[Outcome]) -> str:
-    """Return the findings and a table with each run's verdict, for the summary of a CI job. New findings come first."""
-    title, *items = map(_literal, text(results, CHAT_ITEMS_MAX).splitlines())
+def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] = ()) -> str:
+    """Return the findings and a table with each run's verdict, for the summary of a CI job. New findings come first.
+
+    Args:
+        head: the title and the items above the table, in place of those of a night.
+    """
+    title, *items = map(_literal, head or text(results, CHAT_ITEMS_MAX).splitlines())
     lines = [f"### {title}", "", *(f"- {item}" for item in items), ""]
     lines += ["| verdict | system | workload | faults | seed | why |", "|---|---|---|---|---|---|"]
     states = [(_state(results, outcome), outcome) for outcome in outcomes]

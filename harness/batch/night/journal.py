@@ -56,7 +56,7 @@ class Journal:
         whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
             lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
-            self.outcomes = [_in_store(line.outcome, folder.parent) for line in lines]
+            self.outcomes = [in_store(line.outcome, folder.parent) for line in lines]
         except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
             raise HistoryError(
                 f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
@@ -123,7 +123,9 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "")
         ) from error
 
 
-def _in_store(outcome: Outcome, store: Path) -> Outcome:
+def in_store(outcome: Outcome, store: Path) -> Outcome:
+    """Return a stored outcome with its folders in this store. It raises what `stored_paths.run_in` does."""
+
     def moved(summary: Summary) -> Summary:
         return replace(summary, store=summary.store and str(stored_paths.run_in(store, summary.store)))
 

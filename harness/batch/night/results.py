@@ -27,6 +27,7 @@ class Finding(Known, frozen=True, kw_only=True):
         runs: the number of judged runs in the rows that had it; if there are none, of this version.
         example, store: the sentence and the folder of the first hit. `replay` is its command.
         stores: the folders of all hits.
+        anomaly: the number of the example in its report, from 1.
     """
 
     hits: int = 0
@@ -34,6 +35,7 @@ class Finding(Known, frozen=True, kw_only=True):
     example: str = ""
     store: str = ""
     stores: tuple[str, ...] = ()
+    anomaly: int = 1
 
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,6 +112,7 @@ def sort_findings(
             example=first.anomaly.summary,
             store=first.outcome.summary.store or "",
             stores=tuple(dict.fromkeys(each.outcome.summary.store or "" for each in seen)),
+            anomaly=first.outcome.summary.anomalies.index(first.anomaly) + 1,
         )
         found[is_known].append(finding)
     absent = [

@@ -1,0 +1,31 @@
+# Copy this to .gitlab-ci.yml. It expects kingslayer in requirements.txt, and a runner with privileged containers.
+default:
+  image: python:3.12
+  before_script:
+    - pip install --requirement requirements.txt
+    # Build your server here.
+  cache:
+    key:
+      files: [requirements.txt, kingslayer.toml]
+    paths: [.cache/kingslayer/*-x86_64/files]
+variables:
+  XDG_CACHE_HOME: $CI_PROJECT_DIR/.cache # GitLab caches only what is inside the project
+
+consistency:
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "merge_request_event"
+  script:
+    - pytest --cluster=5 --junitxml=junit.xml
+  artifacts:
+    when: always
+    paths: [store]
+    reports:
+      junit: junit.xml
+
+consistency-nightly:
+  extends: consistency
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "schedule"
+  timeout: 90m
+  script:
+    - pytest --cluster=5 --junitxml=junit.xml --cluster-budget=1h

@@ -1,0 +1,202 @@
+"""What one or several pytest sessions found, and what they left out, as data."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple, get_args
+
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
+from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
+from kingslayer.history.checks import CheckResult
+from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.reports.words import amount
+from kingslayer.workloads import suite
+
+_INTERRUPTED: Final = 2
+"""pytest's exit code after Ctrl-C."""
+_UNFINISHED: Final = "The session still runs, or was killed. `kingslayer report` on its store shows what it has found."
+_NO_RUN: Final = "not part of any judged run"
+
+
+class Gap(NamedTuple):
+    """Things of one kind, such as "workload", that were not tested for one reason."""
+
+    kind: str
+    why: str
+    names: list[str]
+
+
+class Overview:
+    """The results of some sessions together.
+
+    Attributes:
+        cases: the tests. A test that one shard left to another appears once.
+        runs: each run with its test.
+        results: the findings, grouped by cause as those of a night are.
+        failures: the failed tests that no finding explains, by cause.
+    """
+
+    def __init__(self, records: Sequence[Record]) -> None:
+        self.records = records
+        cases = [((record.system, case.id), case) for record in records for case in record.cases]
+        ran = {key for key, case in cases if case.state != "not run"}
+        self.cases = [case for key, case in cases if case.state != "not run" or (case.runs and key in ran)]
+        self.cases += {key: case for key, case in sorted(cases, key=_run_count) if key not in ran}.values()
+        self.runs = [(case, run) for case in self.cases for run in case.runs]
+        self.outcomes = [run.outcome for _, run in self.runs]
+        self.judged = [*filter(is_judged, self.outcomes)]
+        new, known, _ = sort_findings(self.outcomes, [seen for pair in self.runs for seen in _sightings(*pair)], ())
+        self.results = Results(
+            is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
+            minutes=round(max(record.seconds for record in records) / 60, 1),
+            verdicts=dict(Counter(state_of(*pair) for pair in self.runs).most_common()),
+            known_file="",
+            new=sorted(new, key=lambda finding: -finding.hits),
+            known=known,
+            absent=[],
+            untested=[],
+            unjudged=why_unjudged(self.outcomes),
+            rows=[],
+        )
+        self.failures: dict[str, list[Case]] = {}
+        for case in self.cases:
+            if case.state == "failed" and not _is_explained(case):
+                self.failures.setdefault(_cause(case), []).append(case)
+        self.gaps = _grouped((*self._skipped_tests(), *self._missing_parts(), *self._missing_checks()))
+
+    @property
+    def status(self) -> tuple[str, str]:
+        """The result in a word or two, and the verdict whose colour it has."""
+        if self.results.new or any(case.state == "failed" for case in self.cases):
+            return "failed", "invalid"
+        if not self.results.is_finished:
+            return "not finished", "unknown"
+        if not (self.judged or any(case.state == "passed" for case in self.cases)):
+            return "nothing tested", "unknown"
+        if any(record.exit_code for record in self.records):
+            return "failed", "invalid"
+        return "passed", "valid" if "valid" in self.results.verdicts else "known"
+
+    def headline(self) -> str:
+        """Return the numbers of tests and runs."""
+        states = Counter(case.state for case in self.cases)
+        tests = _counted({state: states[state] for state in get_args(State) if states[state]})
+        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {_counted(self.results.verdicts)}."
+
+    def evidence(self) -> str:
+        """Return what the judged runs add up to."""
+        faults = sum(map(verified, self.judged), Counter[str]())
+        played = _played(run for _, run in self.runs)
+        scenarios = played.union(*(record.scope.scenarios for record in self.records))
+        return (
+            f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
+            f"{amount(sum(outcome.summary.ops.ok for outcome in self.judged), 'successful operation')}, "
+            f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
+            f"{len(played)} of {amount(len(scenarios), 'scenario')} played"
+        )
+
+    def remarks(self) -> list[str]:
+        """Return why sessions ended early, or failed without a failed test."""
+        found = []
+        for record in self.records:
+            if record.exit_code is None or record.stopped:
+                found.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
+            elif record.exit_code and not any(case.state == "failed" for case in record.cases):
+                found.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
+        return [*dict.fromkeys(found)]
+
+    def left_out(self) -> str:
+        """Return how many things of each kind were not tested."""
+        counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in self.gaps for name in gap.names))
+        return ", ".join(amount(count, kind) for kind, count in counts.items())
+
+    def _skipped_tests(self) -> Iterator[tuple[str, str, str]]:
+        return (("test", case.why, short_id(case)) for case in self.cases if case.state in ("skipped", "not run"))
+
+    def _missing_parts(self) -> Iterator[tuple[str, str, str]]:
+        scopes = {record.system: record.scope for record in self.records}
+        for system, scope in scopes.items():
+            runs = [run for _, run in self.runs if is_judged(run.outcome) and run.outcome.combination[0] == system]
+            skipped = [name for _, _, name in self._skipped_tests()]
+            named = {name for name in scope.scenarios if any(f"scenario[{name}" in test for test in skipped)}
+            for kind, reasons, done in (
+                ("workload", scope.workloads, {run.outcome.config.workload for run in runs}),
+                ("fault type", scope.families, {family for run in runs for family in verified(run.outcome)}),
+                ("scenario", scope.scenarios, _played(runs) | named),
+            ):
+                prefix = f"{system}: " if len(scopes) > 1 else ""
+                yield from (
+                    (kind, prefix + (why or _NO_RUN), name) for name, why in reasons.items() if name not in done
+                )
+
+    def _missing_checks(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the checks that judged runs lacked, except those that did not apply to one run, but did to another."""
+        checks = [(outcome.combination[0], check) for outcome in self.judged for check in outcome.summary.checks]
+        ends = (CheckResult.PASSED, CheckResult.FAILED)
+        done = {(system, check.name) for system, check in checks if check.result in ends}
+        reasons = defaultdict(list)
+        for system, check in checks:
+            if check.result is CheckResult.NOT_CHECKED or (system, check.name) not in done:
+                reasons[check.name, check.result].append(check.why)
+        for (name, result), whys in reasons.items():
+            example = ", for example" if len({*whys}) > 1 else ""
+            yield "check", f"{result} in {amount(len(whys), 'run')}{example}: {whys[0]}", name
+
+
+def state_of(case: Case, run: Run) -> str:
+    """Return a run's verdict. An invalid run that does not fail its test is "known" or "expected"."""
+    if run.is_known:
+        return "known"
+    verdict = run.outcome.summary.verdict
+    return "expected" if verdict == "invalid" and case.state in ("passed", "xfailed") else verdict
+
+
+def verified(outcome: Outcome) -> Counter[str]:
+    """Return the number of a run's verified faults, by family."""
+    return Counter(fault.kind for fault in outcome.summary.faults if fault.verified and fault.kind != IDLE)
+
+
+def short_id(case: Case) -> str:
+    """Return a test's id, without the module if the test is one of the suite."""
+    return case.id.removeprefix(f"{suite.__name__}::")
+
+
+def _run_count(pair: tuple[object, Case]) -> int:
+    return len(pair[1].runs)
+
+
+def _played(runs: Iterable[Run]) -> set[str]:
+    return {run.outcome.combination[2] for run in runs if run.is_scenario and is_judged(run.outcome)}
+
+
+def _sightings(case: Case, run: Run) -> Iterator[Sighting]:
+    state = state_of(case, run)
+    for seen in sightings_of(run.outcome, (), with_published=run.is_known):
+        entry = replace(seen.entry, note=f"expected by {case.id}") if state == "expected" else seen.entry
+        yield seen._replace(entry=entry, is_known=state != "invalid")
+
+
+def _is_explained(case: Case) -> bool:
+    anomalies = (anomaly for run in case.runs if not run.is_known for anomaly in run.outcome.summary.anomalies)
+    return any(anomaly.kind in case.why.partition("\n")[0] for anomaly in anomalies)
+
+
+def _cause(case: Case) -> str:
+    cause = case.runs[-1].outcome.summary.cause if case.runs else None
+    return f"no verdict: {cause}" if cause else case.why.partition("\n")[0]
+
+
+def _counted(counts: dict[str, int]) -> str:
+    return ", ".join(f"{count:,} {name}" for name, count in counts.items()) or "none"
+
+
+def _grouped(missing: Iterable[tuple[str, str, str]]) -> list[Gap]:
+    found: dict[tuple[str, str], Gap] = {}
+    for kind, why, name in dict.fromkeys(missing):
+        found.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
+    return [*found.values()]

@@ -1,0 +1,43 @@
+"""Output for GitHub Actions, whose runner obeys workflow commands in whatever a step prints."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from kingslayer.text.printable import visible
+
+_IN_MESSAGE: Final = str.maketrans({"%": "%25", "\n": "%0A"})
+_IN_PROPERTY: Final = _IN_MESSAGE | str.maketrans({":": "%3A", ",": "%2C"})
+
+
+def is_active() -> bool:
+    """Return whether this process runs in a step of GitHub Actions."""
+    return os.environ.get("GITHUB_ACTIONS") == "true"
+
+
+def annotation(title: str, message: str, place: tuple[Path, int] | None = None) -> str:
+    """Return the command that shows an error. `place` is a file and a line, and counts only inside the repository."""
+    properties, workspace = {"title": title}, Path(os.environ.get("GITHUB_WORKSPACE") or Path.cwd())
+    if place and place[0].is_relative_to(workspace):
+        properties |= {"file": place[0].relative_to(workspace).as_posix(), "line": str(place[1])}
+    joined = ",".join(f"{name}={visible(value).translate(_IN_PROPERTY)}" for name, value in properties.items())
+    return f"::error {joined}::{visible(message).translate(_IN_MESSAGE)}"
+
+
+def inert(text: str) -> str:
+    """Under GitHub Actions, put a space into each `::` and `##[` that would begin a command."""
+    return re.sub(r"(?m)(^[^\S\n]*:(?=:)|##(?=\[))", r"\1 ", visible(text)) if is_active() else text
+
+
+def add_summary(markdown: str) -> None:
+    """Append to the step's summary.
+
+    Raises:
+        OSError: its file cannot be written.
+    """
+    if path := os.environ.get("GITHUB_STEP_SUMMARY"):
+        with Path(path).open("a", encoding="utf-8") as file:
+            file.write(f"\n{markdown}")

@@ -1,0 +1,86 @@
+"""What the suite could test on a system, and the lines that would let it test more of a described one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from kingslayer import workloads
+from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembership, HasStatus, services_of
+from kingslayer.api.protocols import System
+from kingslayer.api.system_info import info_of
+from kingslayer.harness.batch.sessions.record import Addition, Scope
+from kingslayer.harness.subjects.cluster.scenario import concerns, unmixed
+from kingslayer.harness.subjects.cluster.session import fitting_workloads
+from kingslayer.nemesis import FAMILIES, scenarios
+from kingslayer.nemesis.families.idle import IDLE
+
+ADDITIONS_MAX: Final = 3
+OF_REPLICAS: Final[Mapping[type, Addition]] = {
+    HasStatus: Addition(
+        "If a node can say who leads, faults aim at the leader, and scenarios confirm their situation.",
+        '[status]\nrequest = "GET /status"\nrole = "/state"\nterm = "/term"\nleader = "/leader"',
+        "reference-description",
+    ),
+    HasDigest: Addition(
+        "If a node can give a checksum of its data, runs check that the replicas agree.",
+        '[digest]\nrequest = "GET /digest"\nat = "/applied_index"\ndigest = "/hash"',
+        "reference-description",
+    ),
+    HasAdministration: Addition(
+        "If a request forces a snapshot, the fault `admin` takes snapshots under load.",
+        '[actions]\nsnapshot = "POST /snapshot"',
+        "reference-description",
+    ),
+    HasMembership: Addition(
+        "If nodes can leave and join, the fault `membership` replaces them. [server] also needs a `join` command.",
+        '[members]\nlist = { request = "GET /members", result = "/members", id = "/id" }\n'
+        'remove = "DELETE /members/{member.id}"',
+        "reference-description",
+    ),
+}
+"""By the capability that they give, the most useful first."""
+OF_FACETS: Final = {
+    "lock": Addition(
+        "If the server has locks, the workload `lock` checks that one client at a time holds each.",
+        "[client.lock]\n"
+        'try_acquire = { request = "POST /locks/{key}?ttl={ttl_s}", result = { id = "/id" }, no = 409 }\n'
+        'release = { request = "DELETE /locks/{grant.key}?id={grant.id}", no = 409 }',
+        "reference-features",
+    ),
+    "register": Addition(
+        "If the server stores values, the workload `register` looks for stale reads and lost writes.",
+        '[client.register]\nread = { request = "GET /keys/{key}", result = "/value", no = 404 }\n'
+        'write = { request = "PUT /keys/{key}", json = { value = "{value}" } }',
+        "reference-description",
+    ),
+    "tasks": Addition(
+        "If the server hands out tasks, the workload `task-claim` looks for lost tasks and double claims.",
+        '[client.tasks]\nsubmit = { request = "POST /jobs", json = { payload = "{task.id}" } }\n'
+        'claim = { request = "POST /claim?ttl={ttl_s}", result = { task = "/payload", id = "/id" }, no = 404 }\n'
+        'complete = { request = "DELETE /jobs/{claim.id}", no = 409 }',
+        "reference-features",
+    ),
+}
+
+
+def scope_of(system: System, impossible: Mapping[str, str]) -> Scope:
+    """Return the scope of a session. `impossible` has the reason for each family that cannot be injected."""
+    fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
+    reasons = dict.fromkeys(unmixed(system, impossible), "not in the system's `survives`") | dict(impossible)
+    shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
+    return Scope(
+        workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
+        families={name: reasons.get(name, "") for name in FAMILIES if name != IDLE},
+        scenarios={
+            name: "" for name, scenario in shipped.items() if scenario.facts.suite and concerns(scenario, system)
+        },
+        additions=_additions(system) if info_of(system).is_described else (),
+    )
+
+
+def _additions(system: System) -> tuple[Addition, ...]:
+    of_replicas = {} if services_of(system) else OF_REPLICAS  # nodes that share a database replicate nothing
+    found = [addition for capability, addition in of_replicas.items() if not isinstance(system, capability)]
+    found += [addition for facet, addition in OF_FACETS.items() if facet not in system.facets]
+    return tuple(found[:ADDITIONS_MAX])

@@ -1,0 +1,167 @@
+"""Collects how each test of a session ended. With pytest-xdist, the controller has the whole tally."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.sessions.record import Case, Run, State
+from kingslayer.harness.plugin import github
+from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.scenario import SITUATION
+from kingslayer.history.checks import gap
+from kingslayer.history.verdict import Summary
+from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.options.config import RunConfig
+from kingslayer.options.limits import cut
+from kingslayer.text.printable import visible
+from kingslayer.workloads import suite
+
+DESELECTED: Final = "deselected, or left to another shard"
+UNREACHED: Final = "the session ended before the test was done"
+_WHY_CHARS_MAX: Final = 4000
+_UNRUN: Final = "kingslayer_unrun"
+
+
+class Tally:
+    """The plugin that notes the tests that use the cluster, and all failures.
+
+    Attributes:
+        cases, runs: by the id of the test.
+        places: the file and line of each failed test of the user's.
+    """
+
+    def __init__(self, config: pytest.Config) -> None:
+        self.cases: dict[str, Case] = {}
+        self.runs: dict[str, list[RunProperties]] = {}
+        self.places: dict[str, tuple[Path, int]] = {}
+        self._root = config.rootpath
+        self._unrun: dict[str, str] = getattr(config, "workeroutput", {}).setdefault(_UNRUN, {})
+
+    def pytest_deselected(self, items: Sequence[pytest.Item]) -> None:
+        """Note the tests that will not run."""
+        self._expect((item.nodeid for item in items if needs_cluster(item)), DESELECTED)
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """Note the tests that should run."""
+        self._expect((item.nodeid for item in session.items if needs_cluster(item)), UNREACHED)
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_xdist_node_collection_finished(self, ids: Sequence[str]) -> None:
+        """Note the suite's tests at once, because an interrupted worker may not send its notes."""
+        self._expect((test for test in ids if test.startswith(f"{suite.__name__}::")), UNREACHED)
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: Any) -> None:
+        """Take over the notes of a worker."""
+        for test, why in getattr(node, "workeroutput", {}).get(_UNRUN, {}).items():
+            self._expect([test], why)
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        """Note a file that could not be collected."""
+        if report.failed:
+            self._end(report.nodeid, "failed", f"the tests could not be collected\n{report.longreprtext}")
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Mark the report of a test that needs the cluster. `-v` prints the reason for a skip, so defuse that."""
+        report = yield
+        if needs_cluster(item):
+            vars(report)["needs_cluster"] = True
+            if isinstance(report.longrepr, tuple):
+                report.longrepr = (*report.longrepr[:2], github.inert(report.longrepr[2]))
+        return report
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Note a phase of a test. An anomaly stays a failure, even if another plugin repeats the test."""
+        test = report.nodeid
+        self._add_runs(test, report.user_properties)
+        has_anomaly = any(run.verdict == "invalid" for run in self.runs.get(test, ()))
+        if report.failed or (has_anomaly and not (report.passed or report.skipped)):
+            crash = getattr(report.longrepr, "reprcrash", None)
+            self._end(test, "failed", crash.message if crash else report.longreprtext)
+            if report.location[1] is not None and not test.startswith(f"{suite.__name__}::"):
+                self.places[test] = (self._root / report.location[0]).resolve(), report.location[1] + 1
+        elif test in self.cases or any(getattr(report, mark, False) for mark in ("needs_cluster", "has_used_cluster")):
+            if report.skipped and isinstance(report.longrepr, tuple):
+                self._end(test, "skipped", report.longrepr[2])
+            elif report.skipped:
+                self._end(test, "xfailed", getattr(report, "wasxfail", ""))
+            elif report.when == "call":
+                self._end(test, "passed", "")
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Add the runs of a test that was interrupted before its report."""
+        for item in session.items:
+            self._add_runs(item.nodeid, item.user_properties)
+
+    def _expect(self, tests: Iterable[str], why: str) -> None:
+        for test in tests:
+            self._unrun[test] = why
+            self._case(test, why)
+
+    def _case(self, test: str, why: str = UNREACHED) -> Case:
+        return self.cases.setdefault(test, Case(visible(test), "not run", why))
+
+    def _end(self, test: str, state: State, why: str) -> None:
+        if (case := self._case(test)).state != "failed":
+            why = re.sub(r"^(Skipped|kingslayer\.api\.errors\.\w+): ", "", why)
+            self.cases[test] = replace(case, state=state, why=visible(cut(why, _WHY_CHARS_MAX)))
+
+    def _add_runs(self, test: str, properties: Iterable[tuple[str, object]]) -> None:
+        """A test has up to three reports, and later ones repeat the runs of earlier ones."""
+        seen = set(self.runs.get(test, ()))
+        if new := [run for run in runs_of(properties) if run not in seen]:
+            self.runs.setdefault(test, []).extend(new)
+            case = self._case(test)
+            self.cases[test] = replace(case, runs=(*case.runs, *map(_run, new)))
+
+
+def _run(run: RunProperties) -> Run:
+    outcome, is_scenario = _stored(run) or _unstored(run), False
+    with suppress(UsageError):
+        is_scenario = scenario_in(outcome.config.nemesis) is not None
+    return Run(outcome, is_scenario, run.verdict == "known")
+
+
+def _stored(run: RunProperties) -> Outcome | None:
+    folder = RunFolder(Path(run.store))
+    with suppress(HistoryError):
+        if run.store and (record := folder.record()) and (summary := folder.summary()):
+            return Outcome(record.config, replace(summary, store=run.store), float(run.seconds))
+    return None
+
+
+def _unstored(run: RunProperties) -> Outcome:
+    """Return what the properties say about a run that has no folder."""
+    system, _, version = run.system.rpartition(":")
+    config = RunConfig(
+        system=system,
+        version=version,
+        backend=run.backend,
+        nodes=int(run.nodes),
+        workload=run.workload,
+        nemesis=tuple(run.nemesis.split(",")),
+        seed=int(run.seed),
+    )
+    summary = {
+        "verdict": "invalid" if run.verdict == "known" else run.verdict,
+        "ops": {"ok": int(run.ok_ops)},
+        "faults": [{"kind": kind, "verified": True} for kind in run.verified.split(",") if kind],
+        "checks": [gap(SITUATION, run.doubt)] if run.doubt else [],
+        "cause": run.cause or None,
+        "error": run.error or None,
+    }
+    return Outcome(config, msgspec.convert(summary, Summary), float(run.seconds))

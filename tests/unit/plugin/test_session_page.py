@@ -1,0 +1,205 @@
+"""What a pytest session leaves behind: its page, its last lines, and its output for GitHub Actions."""
+
+import json
+import re
+from pathlib import Path
+from urllib.parse import unquote
+
+import pytest
+
+from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.harness.batch.night import published
+from kingslayer.harness.batch.sessions import formats
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.plugin import scope, summary
+from kingslayer.harness.plugin.pacing import Pacing
+from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
+from kingslayer.harness.subjects.cluster.registry import find_system
+
+pytest_plugins = ["pytester"]
+
+MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "--cluster-time-limit=3", "--cluster-rate=60")
+LATEST = Path("store/latest-session")
+PAGE = LATEST / "results.html"
+REGISTER = ("--cluster-nemesis=pause", "-k", "test_workload[register]")
+GOOD = """
+import os, pytest, kingslayer
+STALE = {"nemesis": "pause", "options": {"bug": "stale-reads"}, "seed": 3}
+def test_good(run_workload): run_workload(nemesis="kill")
+"""
+MIXED = f"""{GOOD}
+def test_unit(): pass
+def test_stale(run_workload): run_workload(nemesis="partition"), run_workload(**STALE)
+def test_stale_again(run_workload): run_workload(**STALE | {{"seed": 4}})
+def test_expected(run_workload):
+    with pytest.raises(kingslayer.AnomalyFound): run_workload(**STALE | {{"seed": 5}})
+def test_refused(run_workload): run_workload(nemesis="power")
+def test_skipped(run_workload): pytest.skip("not today")
+def test_unwanted(run_workload): pass
+"""
+
+
+def status(page: Path = PAGE) -> tuple[str, str]:
+    """Return the colour and the words of a page's result."""
+    return re.search(r'class="verdict (\w+)".*?class="status">(.*?)<', page.read_text(), re.DOTALL).groups()
+
+
+def links(page: Path = PAGE) -> set[Path]:
+    """Return the reports to which a page links. There must be some, and each must exist."""
+    found = re.findall(r'href="([^"/][^"]*report\.html)', page.read_text())
+    assert found
+    return {(page.parent / unquote(link)).resolve(strict=True) for link in found}
+
+
+def grid(page: Path = PAGE) -> dict[str, list[str]]:
+    """Return the entries of each row of the grids."""
+    rows = re.findall(r'<th scope="row"[^>]*>(.*?)</th>(.*?)</tr>', page.read_text(), re.DOTALL)
+    return {name: sorted(re.findall(r">(\d+ \w+) <small", cells)) for name, cells in rows}
+
+
+def latest() -> Overview:
+    return Overview([read_record(LATEST.resolve())])
+
+
+def untested(kind: str) -> dict[str, str]:
+    return {name.rpartition("::")[2]: gap.why for gap in latest().gaps if gap.kind == kind for name in gap.names}
+
+
+@pytest.mark.parametrize("workers", ["-n0", "-n2"])
+def test_each_kind_of_test_has_its_place(pytester, workers):
+    """Anomalies are grouped by cause, the grid has only faults that happened, and the rest is listed as untested."""
+    pytester.makepyfile(test_own=MIXED)
+    result = pytester.runpytest(*MEMORY, workers, "-k", "not unwanted")
+    assert status() == ("invalid", "failed")
+    assert grid() == {
+        "kill": ["1 valid"],
+        "partition": ["1 valid"],
+        "pause": ["1 expected", "2 invalid"],
+        "no verified fault": ["1 error"],
+    }
+    overview = latest()
+    assert (overview.results.new[0].kind, overview.results.new[0].hits) == ("stale read", 2)
+    assert [case.id for cases in overview.failures.values() for case in cases] == ["test_own.py::test_refused"]
+    assert "power" in overview.results.unjudged[0]
+    assert untested("test") == {"test_skipped": "not today", "test_unwanted": DESELECTED}
+    assert {"power", "kill"} & untested("fault type").keys() == {"power"}
+    assert {"lock", "register"} & untested("workload").keys() == {"lock"}
+    assert len(links()) == 5
+    assert PAGE.samefile(result.outlines[-2].removeprefix("results: "))
+    assert len([*Path("store").glob("session-*")]) == 1
+
+
+@pytest.mark.parametrize(
+    ("code", "options", "expected"),
+    [
+        ("", (), ("valid", "passed")),
+        ("def test_unit(): assert 0", (), ("invalid", "failed")),
+        ("import no_such_module", (), ("invalid", "failed")),
+        ("def test_end(request): request.addfinalizer(lambda: 1 / 0)", (), ("invalid", "failed")),
+        ("def test_coverage(request): request.session.testsfailed += 1", (), ("invalid", "failed")),
+        ("def test_exit(): pytest.exit('enough', 0)", (), ("unknown", "not finished")),
+        ("def test_unit(): pass", ("-k", "test_unit"), ("unknown", "nothing tested")),
+    ],
+)
+def test_only_a_whole_green_session_looks_green(pytester, code, options, expected):
+    """A valid run does not outweigh anything else that went wrong."""
+    pytester.makepyfile(test_own=GOOD + code)
+    pytester.runpytest(*MEMORY, *options)
+    assert status() == expected
+
+
+def test_an_interrupted_test_keeps_its_runs(pytester):
+    """It is listed as not done, like the tests after it."""
+    stop = "def test_stop(run_workload):\n run_workload(nemesis='pause')\n raise KeyboardInterrupt\n"
+    pytester.makepyfile(test_own=f"{GOOD}{stop}def test_late(cluster): pass")
+    pytester.runpytest(*MEMORY, no_reraise_ctrlc=True)
+    assert (status(), len(links())) == (("unknown", "not finished"), 2)
+    assert untested("test") == {"test_stop": UNREACHED, "test_late": UNREACHED}
+
+
+def test_a_killed_session_replaces_an_older_green_one(pytester):
+    """`report` then shows its failure, and nothing of the older session."""
+    pytester.makepyfile(test_own=GOOD + "def test_bad(run_workload): run_workload(**STALE)\ndef test_x(): os._exit(9)")
+    pytester.runpytest(*MEMORY, "-k", "good")
+    pytester.runpytest_subprocess(*MEMORY, "-k", "not good")
+    assert status() == ("unknown", "not finished")
+    warnings = []
+    formats.report([Path("store")], None, warnings.append)
+    assert (status(), grid(), len(warnings)) == (("invalid", "failed"), {"pause": ["1 invalid"]}, 1)
+
+
+def test_a_published_finding_is_shown_as_known(pytester, monkeypatch):
+    """It has its note and its link, and is neither red nor green."""
+    monkeypatch.setattr(published, "published", lambda: [published.Published(system="memory", note="an old story")])
+    pytester.runpytest(*MEMORY, *REGISTER, "--cluster-option=bug=stale-reads").assert_outcomes(xfailed=1)
+    assert (status(), grid(), len(links())) == (("known", "passed"), {"pause": ["1 known"]}, 1)
+    assert "an old story" in PAGE.read_text()
+
+
+def test_both_attempts_of_a_missed_scenario_are_shown(pytester, monkeypatch):
+    """Its faults are not evidence."""
+    monkeypatch.setattr("kingslayer.harness.subjects.cluster.scenario.Reached._complete", lambda *_: {})
+    pytester.runpytest(*MEMORY, "-k", "leader-wakes-alone-register")
+    assert (status(), grid()) == (("unknown", "nothing tested"), {"leader-wakes-alone": ["2 missed"]})
+    assert len(links()) == 2
+
+
+def test_deleted_runs_of_further_seeds_count(pytester, monkeypatch):
+    """They have no links, and no lines in the terminal."""
+    looks = iter([False] * 9)
+    monkeypatch.setattr(Pacing, "_is_late", lambda _: next(looks, True))
+    monkeypatch.setattr(summary, "VALID_LINES_MAX", 2)
+    result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-budget=1h")
+    count = len(latest().runs)
+    assert count > 2
+    assert (grid(), len(links())) == ({"pause": [f"{count} valid"]}, 1)
+    assert sum(line.startswith("VALID") for line in result.outlines) == 1
+
+
+def test_a_record_is_not_trusted(pytester):
+    """Damage, a later format, a path out of the store and a missing shard are errors."""
+    pytester.runpytest(*MEMORY, *REGISTER)
+    file = LATEST / "session.json"
+    text = file.read_text()
+    assert json.loads(text)["format"] == 1
+    outside = re.sub(r'"store": ".*"', '"store": "../other"', text)
+    for wrong in (text[:99], "[]", text.replace('"format": 1', '"format": 99'), outside):
+        file.write_text(wrong)
+        with pytest.raises(HistoryError, match=r"session\.json"):
+            formats.report([LATEST], None, print)
+    with pytest.raises(UsageError, match="lost"):
+        formats.report([LATEST, Path("lost")], None, print)
+
+
+def test_text_stays_text_under_github_actions(pytester, monkeypatch, snapshot):
+    """The runner sees one annotation for the failure and no other command, and no markup gets through."""
+    for name, value in {"ACTIONS": "true", "STEP_SUMMARY": "step.md", "WORKSPACE": str(pytester.path)}.items():
+        monkeypatch.setenv(f"GITHUB_{name}", value)
+    pytester.makepyfile(
+        test_own=r"""
+        import pytest
+        from kingslayer.harness.plugin.log import Log
+        SAID = "<img src=x> [a](b) | %0A ##[error]one\n::warning::two\r::notice::three"
+        def test_skip(cluster): pytest.skip(SAID)
+        def test_fail(cluster): Log().warn(SAID), print(SAID), pytest.fail(SAID)
+        """
+    )
+    printed = pytester.runpytest(*MEMORY, "-vv", "--log-cli-level=WARNING").stdout.str()
+    obeyed = re.sub(r"(?ms)^::stop-commands::(\w+)$.*^::\1::$", "", printed).splitlines()
+    assert [line for line in obeyed if line.lstrip().startswith("::") or "##[" in line] == snapshot
+    assert [line for line in Path("step.md").read_text().splitlines() if "img" in line] == snapshot
+    assert "<img" not in PAGE.read_text()
+
+
+def test_the_suggested_lines_work(tmp_path):
+    """A description accepts each suggestion, and then no longer gets it."""
+    start = '[server]\nstart = "true"\njoin = "true"\nready = 7000\n[client]\nport = 7000\n'
+    added = [scope.OF_FACETS["tasks"]]
+    while True:
+        (file := tmp_path / f"{len(added)}.toml").write_text(start + "\n".join(addition.lines for addition in added))
+        if not (suggested := scope.scope_of(find_system(str(file))("", {}), {}).additions):
+            break
+        assert suggested[0] not in added
+        added.append(suggested[0])
+    assert len(added) == len(scope.OF_FACETS) + len(scope.OF_REPLICAS)
