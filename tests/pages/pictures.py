@@ -27,11 +27,11 @@ def save(page: Page, name: str, height_px: int) -> None:
 def save_session(page: Page) -> None:
     """Run the suite on a simulated system with a bug, and take the picture of its page."""
     with tempfile.TemporaryDirectory() as folder:
-        options = ["system=coordinator", "backend=simulated", "option=bug=grant-to-the-dead", "rate=40", "seed=1"]
+        options = ["system=coordinator", "backend=simulated", "option=bug=read-by-belief", "rate=40", "seed=1"]
         argv = [sys.executable, "-m", "pytest", "--cluster=5", *(f"--cluster-{option}" for option in options)]
-        subprocess.run([*argv, "-k", "test_workload"], cwd=folder, stdout=subprocess.DEVNULL, check=False)
+        subprocess.run(argv, cwd=folder, stdout=subprocess.DEVNULL, check=False)
         page.goto(Path(folder, "store/latest-session/results.html").as_uri())
-        save(page, "session", 800)
+        save(page, "session", 860)
 
 
 def main(store: Path) -> None:

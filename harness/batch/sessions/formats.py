@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,7 +19,6 @@ from kingslayer.harness.batch.sessions.record import newest_session, read_record
 from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.harness.subjects.cluster.scenario import SITUATION
 from kingslayer.history.causes import Cause
-from kingslayer.nemesis import FAMILIES
 from kingslayer.options.limits import cut
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page
@@ -109,13 +108,14 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
 
 
 def _entries(overview: Overview, link: Callable[[str | None], str]) -> Iterator[Entry]:
-    """Yield the entries of the grids. There are more faults than workloads, so the faults are the rows."""
-    cells, order = defaultdict(list), {name: number for number, name in enumerate(FAMILIES)}
+    """Yield the entries of the grids. Faults outnumber workloads, so they are the rows, the fullest first."""
+    cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
         cells[key].append((outcome, faults))
-    for key in sorted(cells, key=lambda key: (key[0], order.get(key[1], len(order)), key[1])):
+    filled = Counter(key[:2] for key in cells)
+    for key in sorted(cells, key=lambda key: (key[0], -filled[key[:2]], key[1])):
         (grid, row, column, state), runs = key, cells[key]
         faults, ok = sum(count for _, count in runs), sum(outcome.summary.ops.ok for outcome, _ in runs)
         first = next(filter(None, (link(outcome.summary.store) for outcome, _ in runs)), "")
-        evidence = f"{amount(faults, 'fault')}\n{ok:,} ok"
+        evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
         yield Entry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)
