@@ -56,7 +56,7 @@ async def states(cluster: Cluster) -> list[str]:
 async def whole(cluster: Cluster) -> bool:
     """Return whether no fault is active."""
     rules = [await node.links.dropped() for node in cluster.nodes.values()]
-    return not any(rules) and set(await states(cluster)) == {"running"}
+    return not (any(rules) or "idle" in cluster.traffic.stops) and set(await states(cluster)) == {"running"}
 
 
 @pytest.fixture
