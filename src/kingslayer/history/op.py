@@ -131,6 +131,7 @@ FINAL_READ = "final-read"
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
+_OF_NODES |= {APPLIED, CATCH_UP, ELECTED}
 
 
 def is_no_client(process: str, f: str) -> bool:

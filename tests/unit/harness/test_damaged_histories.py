@@ -92,4 +92,5 @@ def test_any_damage(lines: Lines, tmp_path: Path) -> None:
         path.write_bytes(b"".join(found))
         with contextlib.suppress(HistoryError):
             summary, _ = check(tmp_path, "cas-register", None, lambda text: None)
-            assert summary.verdict == ("valid" if found == lines else "unknown"), found
+            is_whole = [*map(bytes.rstrip, found)] == [*map(bytes.rstrip, lines)]  # a lost line break loses no event
+            assert summary.verdict == ("valid" if is_whole else "unknown"), found
