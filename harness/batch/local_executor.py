@@ -56,15 +56,22 @@ class LocalExecutor:
         jobs: number of runs at a time, or a function that returns the present number.
         shows_progress: children write their progress to stderr.
         reuses: real runs share standing clusters. All must have the same system, version and backend, and a store.
+        usual_parts: every standing cluster has these parts, so that more runs can share it.
     """
 
     def __init__(
-        self, store: Path | None, jobs: int | Callable[[], int], *, shows_progress: bool = False, reuses: bool = False
+        self,
+        store: Path | None,
+        jobs: int | Callable[[], int],
+        *,
+        shows_progress: bool = False,
+        reuses: bool = False,
+        usual_parts: frozenset[str] | None = None,
     ) -> None:
         self.is_stopped = False
         self._store, self._jobs, self._shows_progress = store, jobs, shows_progress
         self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
-        self._reuses = reuses
+        self._reuses, self._usual_parts = reuses, usual_parts
         self._idle: list[Warm] = []
         self._choosing = threading.Lock()
 
@@ -82,8 +89,8 @@ class LocalExecutor:
         if launch == "command" and not self._reuses:
             with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
-        warm = self._warm(machines_for(config))
-        warm.start(config, self._store)
+        warm = self._warm(machines_for(config, self._usual_parts))
+        warm.start(config, self._store, self._usual_parts)
         outcome = self._await(config, warm)
         if outcome.summary.verdict == "error":  # the user's code may have left threads or tasks in the process
             warm.close()

@@ -40,9 +40,11 @@ CLOSE_S: Final = 30.0
 Machines = tuple[int, frozenset[str]]
 
 
-def machines_for(config: RunConfig) -> Machines | None:
+def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -> Machines | None:
     """Return how many machines a run of a cluster needs, and with which parts; None if it is simulated."""
-    return None if is_simulated(config) else (config.nodes, parts_for(families_of(plan_run(config)), lacks=()))
+    if is_simulated(config):
+        return None
+    return config.nodes, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())
 
 
 class Warm:
@@ -71,11 +73,11 @@ class Warm:
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
-    def start(self, config: RunConfig, store: Path | None) -> None:
+    def start(self, config: RunConfig, store: Path | None, usual_parts: frozenset[str] | None = None) -> None:
         """Begin a run. Without a store, it keeps no files and writes no report."""
         self._config = config
         with suppress(OSError):  # `outcome` tells that the process has died
-            self._connection.send((config, store))
+            self._connection.send((config, store, usual_parts))
 
     def outcome(self, timeout_s: float) -> Outcome:
         """Wait for the end of the run, and return its outcome.
@@ -121,8 +123,7 @@ def serve(descriptor: int, parent_pid: int) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         before_s = 0.0
         while True:
-            config, store = connection.recv()
-            summary, is_refused = runs.run(config, store)
+            summary, is_refused = runs.run(*connection.recv())
             now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
             connection.send((summary, is_refused, () if summary.store else tuple(runs.warnings), now_s - before_s))
             before_s = now_s
@@ -137,7 +138,7 @@ class _Runs:
         self.cluster: StandingCluster | None = None
         self.warnings: list[str] = []
 
-    def run(self, config: RunConfig, store: Path | None) -> tuple[Summary, bool]:
+    def run(self, config: RunConfig, store: Path | None, parts: frozenset[str] | None) -> tuple[Summary, bool]:
         """Return the summary of a run, and whether it was refused."""
         self.warnings.clear()
         try:
@@ -148,7 +149,7 @@ class _Runs:
                 return session.run(config, folder, Quiet(), has_report=store is not None).summary, False
             if self.cluster is None:
                 observer = Quiet(self.warnings.append)
-                self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, None)
+                self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, parts)
             return self.cluster.run(config, erases=True).summary, False
         except Exception as error:  # the replay line shows it in full
             return Summary.of_problem(problem_of(error, with_hint=True), config.seed), isinstance(error, UsageError)

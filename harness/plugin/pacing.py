@@ -110,11 +110,10 @@ class Pacing:
         cases = [case for case in cases if not case.get_closest_marker("skip")]
         if self._jobs != 1 and len(cases) > 1:
             configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
-            again, until_s = (
-                self._runner(cases[0], cases[0], 0).second_attempt,
-                max(self._until_s, time.monotonic() + 1),
-            )
-            self._ahead, self._awaiting = SideBySide(configs, self._store, self._jobs, until_s, again), cases
+            again = self._runner(cases[0], cases[0], 0).second_attempt
+            until_s = max(self._until_s, time.monotonic() + 1)
+            self._ahead = SideBySide(configs, self._store, self._cluster.parts, self._jobs, until_s, again)
+            self._awaiting = cases
         elif cases and self._cluster.has_machines:
             request.getfixturevalue("cluster")
 

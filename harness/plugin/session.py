@@ -108,11 +108,11 @@ class ClusterSession:
         named = self._chosen and nemesis.FAMILIES.keys() >= set(self._families)  # a schedule file may hold any
         parts = nemesis.parts_for(self._families if named else possible, session.backend.lacks)
         parts |= UNPRIVILEGED - session.backend.lacks.keys()  # tests may use them without any fault
-        self._asked, self._parts = config, parts
+        self._asked, self.parts = config, parts
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
-        return StandingCluster(self._session, self._asked, self._store, Log(), self._parts)
+        return StandingCluster(self._session, self._asked, self._store, Log(), self.parts)
 
     @property
     def system(self) -> System:
@@ -158,7 +158,7 @@ class ClusterSession:
             )
         self._cluster.close()
         self._session, self.config = session, session.fill(self._asked)
-        parts = self._parts.difference(session.backend.lacks)
+        parts = self.parts.difference(session.backend.lacks)
         self._cluster = StandingCluster(session, self._asked, self._store, Log(), parts)
 
     def close(self) -> None:

@@ -49,12 +49,15 @@ class SideBySide:
         self,
         configs: Iterable[RunConfig],
         store: Path,
+        parts: frozenset[str],
         jobs: int,
         until_s: float,
         second_attempt: Callable[[RunConfig], RunConfig | None],
     ) -> None:
         self._room = room = None if jobs else Headroom(cpus())
-        self.executor = LocalExecutor(store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, reuses=True)
+        self.executor = LocalExecutor(
+            store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, reuses=True, usual_parts=parts
+        )
         self._second_attempt = second_attempt
         self._outcomes: list[Outcome] = []
         self._exit = ExitStack()
