@@ -55,7 +55,7 @@ def main(how, java, classpath):
         if how == "power":
             cut_power(image, home)
         if start().poll() is None:
-            print("it serves again")
+            print(f"it serves again; with other data: {b'digest mismatch' in (folder / 'log').read_bytes()}")
         else:
             print(f"it has ended; a hole in its log: {b'cached out of order' in (folder / 'log').read_bytes()}")
 
