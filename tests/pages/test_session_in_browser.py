@@ -10,10 +10,15 @@ from playwright.sync_api import expect
 from tests.pages import stage
 from tests.unit.plugin.test_session_page import MEMORY, MIXED
 
+SEVERAL_KINDS = """
+def test_stale_lists(run_workload):
+    run_workload("txn-append", nemesis="partition", options={"bug": "split-brain"}, time_limit=8, interval=2)
+"""
+
 
 def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
     """That holds for a session's own page, and for the page of shards that were moved before and after `report`."""
-    (tmp_path / "test_own.py").write_text(MIXED)
+    (tmp_path / "test_own.py").write_text(MIXED + SEVERAL_KINDS)
     for shard, tests in (("a #1", "stale"), ("b", "not stale")):
         argv = [sys.executable, "-m", "pytest", *MEMORY, "-k", tests, f"--cluster-store=first/{shard}"]
         assert subprocess.run(argv, cwd=tmp_path, check=False).returncode == 1
@@ -27,9 +32,9 @@ def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
         for folder in ("a #1/latest-session", "all-sessions"):
             page.goto((downloaded / folder / "results.html").as_uri())
             kinds = page.locator(".findings a.invalid").all_inner_texts()
-            assert kinds
+            assert page.locator(".findings a[href*='#anomaly=']").count()
             for kind in kinds:
-                page.locator(".findings a.invalid", has_text=kind).click()
+                page.get_by_role("link", name=kind, exact=True).first.click()
                 expect(page.locator(f".anomaly:has(h3:has-text('{kind}')) .proof").first).to_be_in_viewport()
                 page.go_back()
             assert ("deselected" in page.inner_text("#untested")) == (folder != "all-sessions")

@@ -51,7 +51,7 @@ def described(folder, client):
     return "small.toml", *SMALL
 
 
-@pytest.mark.parametrize("lacking", CLIENTS)
+@pytest.mark.parametrize("lacking", list(CLIENTS))
 def test_a_correct_server_is_valid(tmp_path, lacking):
     """The run chooses the workload, and its verdict names what did not apply."""
     summary = judged(tmp_path, *described(tmp_path, CLIENTS[lacking]), "--nemesis=none", limit_s=3).summary

@@ -12,6 +12,7 @@ from kingslayer.harness.batch.night.results import Results, is_judged, sort_find
 from kingslayer.harness.batch.night.sightings import Sighting, sightings_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
+from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.reports.words import amount
@@ -20,7 +21,7 @@ from kingslayer.workloads import suite
 _INTERRUPTED: Final = 2
 """pytest's exit code after Ctrl-C."""
 _UNFINISHED: Final = "The session still runs, or was killed. `kingslayer report` on its store shows what it has found."
-_NO_RUN: Final = "not part of any judged run"
+_NO_RUN: Final = "did not occur in any judged run"
 
 
 class Gap(NamedTuple):
@@ -171,7 +172,13 @@ def _run_count(pair: tuple[object, Case]) -> int:
 
 
 def _played(runs: Iterable[Run]) -> set[str]:
-    return {run.outcome.combination[2] for run in runs if run.is_scenario and is_judged(run.outcome)}
+    """Return the scenarios that reached their situation. A run can be invalid without that."""
+    judged = (run.outcome for run in runs if run.is_scenario and is_judged(run.outcome))
+    return {
+        outcome.combination[2]
+        for outcome in judged
+        if not any(check.cause is Cause.FAULT_MISSED for check in outcome.summary.checks)
+    }
 
 
 def _sightings(case: Case, run: Run) -> Iterator[Sighting]:

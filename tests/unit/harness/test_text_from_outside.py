@@ -131,7 +131,8 @@ def test_a_name_in_a_history_cannot_begin_a_line(more, tmp_path, monkeypatch, ca
         ["check", f"{FORGED}.missing"],
         ["check", f"--{FORGED}"],
         ["export", FORGED, "--to", "jepsen-edn"],
-        ["report", "other", FORGED],
+        ["replay", "other", FORGED],
+        ["report", FORGED, "other"],
     ],
 )
 def test_the_name_of_a_file_cannot_begin_a_line(words, tmp_path, monkeypatch, capsys):
