@@ -76,20 +76,25 @@ class SessionSummary:
             if github.is_active():
                 self._tell_github(self._overview)
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
-        """After pytest's own summary, list the runs, and sum them up."""
-        yield
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """List the runs."""
         errors = terminalreporter.stats.get("error", ())
         if not self._tally.runs and any(report.when == "collect" for report in errors):
             hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
             terminalreporter.write_line(f"hint: {hint}", yellow=True)
-        if self._overview:
+        if details := [*self._details()]:
             terminalreporter.section("consistency")
-            details = [*self._details()]
-            headline, *rest = formats.lines(self._overview)
-            for line, verdict in (*details, *[("", "")] * bool(details), (headline, self._overview.status[1])):
+            for line, verdict in details:
                 terminalreporter.write_line(visible(line), **{_COLOURS.get(verdict, "yellow"): True})
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_terminal_summary")
+    def pytest_terminal_summary_end(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
+        """Sum up the session, below pytest's own list of failed tests."""
+        yield
+        if self._overview:
+            terminalreporter.section("kingslayer")
+            headline, *rest = formats.lines(self._overview)
+            terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
             for line in (*rest, one_line(self._last_line)):
                 terminalreporter.write_line(line)
 

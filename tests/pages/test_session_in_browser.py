@@ -11,8 +11,8 @@ from tests.pages import stage
 from tests.unit.plugin.test_session_page import MEMORY, MIXED
 
 SEVERAL_KINDS = """
-def test_stale_lists(run_workload):
-    run_workload("txn-append", nemesis="partition", options={"bug": "split-brain"}, time_limit=8, interval=2)
+def test_stale_halves(run_workload):
+    run_workload("register", nemesis="partition", options={"bug": "split-brain"}, time_limit=12, interval=2, rate=200)
 """
 
 
