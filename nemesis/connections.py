@@ -46,7 +46,7 @@ class LossParams(ConnectionParams, frozen=True):
 
 
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
-    """Choose the fields of LossParams. A third of the losses hit the first message: short connections have no other."""
+    """Choose random LossParams. A third of the losses hit the first message, so that short connections are hit, too."""
     return (*pick(random, nodes), max(0, random.randint(-3, 8)), random.random() < 0.5)
 
 
@@ -90,7 +90,7 @@ class Disturbance:
         return await self._measure(self._trouble, "a test request does not show the fault")
 
     async def heal(self) -> dict[str, Any]:
-        """End the trouble. The evidence also says how many connections of clients it has hit.
+        """Restore the links. The evidence includes the number of client connections that were hit.
 
         The silence of one worker goes on until others have what it had.
         """

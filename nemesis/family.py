@@ -30,7 +30,7 @@ def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
 
 
 class Wording(NamedTuple):
-    """How reports speak of a family's faults. By default they list the parameters; sentences.py has the phrases.
+    """How reports describe a family's faults. The default lists the parameters; see sentences.py for helpers.
 
     Attributes:
         fault: returns what a fault did to which nodes. The name of the family stands before it.
@@ -109,7 +109,7 @@ class Family:
 
     @property
     def waits(self) -> bool:
-        """Whether its faults wait for their moment themselves. They get the length of their step as `within_s`."""
+        """Whether its faults wait for their own trigger. They get their step's duration as the timeout `within_s`."""
         return "within_s" in self.params.__struct_fields__
 
     @property

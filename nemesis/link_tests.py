@@ -1,4 +1,4 @@
-"""Measuring links with numbered test packets: how many arrive, when, and whether that is what a fault should do."""
+"""Verifies link faults by sending numbered test packets, and comparing their loss and delay with the plan."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ class Tally:
 
 
 def _odds(what: str, count: int, total: int, probability: float) -> list[str]:
-    """Return an objection if an effect never happened, or if its probability does not explain the count."""
+    """Report a mismatch if an effect never occurred, or if its count is implausible for its probability."""
     expected = total * probability
     if not probability or (count and abs(count - expected) <= SIGMAS * math.sqrt(expected * (1 - probability)) + 1):
         return []

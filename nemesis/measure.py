@@ -26,7 +26,7 @@ class NothingToHit(FaultError):
 
 
 class FaultLost(FaultError):
-    """A heal has found that its fault ended too early. Another attempt at the heal would hide that."""
+    """Raised by a heal if the fault had already ended. The heal is not retried, because that would hide the error."""
 
 
 async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, *, looks_max: int = LOOKS_MAX) -> int:

@@ -1,4 +1,4 @@
-"""The nemesis: a client that injects and heals faults, and waits for the moments at which they come."""
+"""The nemesis: a client that injects and heals faults, and waits for the events that trigger them."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class Nemesis:
         """Do nothing: there is no connection."""
 
     async def invoke(self, call: Call) -> dict[str, Any]:
-        """Inject or heal a fault and verify that, or wait for the moment at which a fault comes.
+        """Inject or heal a fault and verify the result, or wait for the event that triggers a fault.
 
         Args:
             call: its key is the fault's number.
@@ -119,7 +119,7 @@ class Nemesis:
         raise InternalError(f"the nemesis does not support the operation {call.f!r}")
 
     async def close(self) -> None:
-        """Do nothing. The runner calls `heal_all`, since its errors matter."""
+        """Do nothing. The runner calls `heal_all` instead, so that it can report failed heals."""
 
     def active(self) -> list[Call]:
         """Return the calls that heal the active faults, the latest fault first."""
@@ -139,7 +139,7 @@ class Nemesis:
         return replace(schedule, steps=tuple(steps))
 
     def is_settled(self) -> bool:
-        """Return whether the cluster has recovered from the faults so far. Without statuses, it always seems so."""
+        """Return whether the cluster has recovered from the faults so far; always True if nodes report no status."""
         return self._watcher is None or self._watcher.is_settled()
 
     async def heal_all(self) -> list[Exception]:

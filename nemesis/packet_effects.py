@@ -47,7 +47,7 @@ class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
             raise ValueError("rate_kbit must be between 64 and 10000000")
 
     def effects(self) -> dict[str, float]:
-        """Return the effects that happen, as nodes take them."""
+        """Return the nonzero effects, in the format of the node API."""
         return {name: getattr(self, name) for name in EFFECT_FIELDS if getattr(self, name)}
 
     def lost(self) -> float:

@@ -245,7 +245,7 @@ WORDING: Final = Wording(_describe)
 
 
 class AtPoint:
-    """A fault that strikes each of its nodes that reaches a point. The servers must be running.
+    """A fault that strikes each target node when it reaches a failpoint. The servers must be running.
 
     Args:
         part: returns the points of a node.
@@ -277,7 +277,7 @@ class AtPoint:
         self.hits: dict[str, Hit] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Wait for the point, and until the action is done.
+        """Wait until a server reaches the failpoint and the fault's action is complete.
 
         Raises:
             Definite: no server reached a point, and nothing was asked of them. So there is no fault.
@@ -303,7 +303,7 @@ class AtPoint:
         return decided | {"note": missed}
 
     async def verify(self) -> dict[str, Any]:
-        """Check that the servers are dead that should be. The agents have measured the holds."""
+        """Check that the killed servers are dead. The agents have already measured how long threads were held."""
         killed = [name for name, hit in self.hits.items() if hit.action in DEADLY]
         found = await wait_states(self._cluster.nodes, killed, {"dead"}, "the servers did not all die at the failpoint")
         held = {name: f"held for {hit.held_ms:g} ms" for name, hit in self.hits.items()}
@@ -325,7 +325,7 @@ class AtPoint:
         return [effect for effect, is_so in had.items() if is_so]
 
     def _provokes(self) -> bool:
-        """Return whether the fault does something to the servers even if they reach no point."""
+        """Return whether the fault disturbs the servers even if they reach no failpoint."""
         return self._during != "work"
 
     def _must_finish(self, name: str) -> bool:

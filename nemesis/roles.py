@@ -1,4 +1,4 @@
-"""Families on the nodes of one role, for runs that have workers and a server: `kill-worker` is `kill` on a worker.
+"""Fault families restricted to one role, worker or server. For example, `kill-worker` is `kill` on a worker.
 
 Every family that fits any node has these two forms. Only workers have `stop-worker` and `cancel`. Only a
 server that is a cluster has `partition-server`.
@@ -128,7 +128,7 @@ def _of_workers(
     build: Callable[[WorkerGroup[Worker], Point], Fault],
     choose: Callable[[Random, Sequence[str]], Point] = lambda random, nodes: _point(random, {}),
 ) -> Family:
-    """Return a family that overlaps with no other: a worker that does not run cannot show that a link is faulty."""
+    """Return a worker fault family. It overlaps with no other, because a stopped worker cannot verify a link fault."""
     return Family(
         name=name,
         summary="hits one worker, mostly inside a call",
@@ -157,7 +157,7 @@ def _no_site(point: Point) -> dict[str, Any]:
 
 
 class _OnWorker:
-    """A fault on one worker: the first that reaches the point in time, or else the holder, wherever it is."""
+    """A fault on the first worker that reaches the breakpoint. If none does in time, it hits the current holder."""
 
     def __init__(self, family: Family, workers: WorkerGroup[Worker], point: Point) -> None:
         self._family, self._workers, self._point = family, workers, point
@@ -250,7 +250,7 @@ class _Cancel:
         self._caught: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Cancel a call at the point. If none gets there, cancel one when it waits for the first time, even a loser.
+        """Cancel a call at the breakpoint. If none reaches it, fall back to an early await of any call.
 
         Raises:
             Definite: no call waited in time.

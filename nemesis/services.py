@@ -44,12 +44,12 @@ async def counts(cluster: Cluster, names: Collection[str]) -> dict[str, dict[str
 
 
 async def is_hit(cluster: Cluster, names: Collection[str]) -> bool:
-    """Return whether a query of one of these nodes was hit since they were armed."""
+    """Return whether the fault has intercepted a query of one of these nodes."""
     return any(each["hits"] for each in (await counts(cluster, names)).values())
 
 
 async def await_hit(cluster: Cluster, names: Collection[str], within_s: float) -> bool:
-    """Wait until a query of one of these armed nodes is hit. If none is in time, disarm them and return False."""
+    """Wait until the fault intercepts a query of one of these nodes. On timeout, disarm them and return False."""
     loop = asyncio.get_running_loop()
     end_s = loop.time() + within_s
     while not await is_hit(cluster, names):

@@ -90,7 +90,7 @@ def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> tuple[Ta
 
 
 def leader_in(answers: Iterable[object]) -> str | None:
-    """Return the leader that most of the statuses among some answers name in the newest term; None if none does."""
+    """Return the leader that most statuses name in the newest term; None if no status names one."""
     known = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
     if not known:
         return None
@@ -126,7 +126,7 @@ def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
 
 
 def renamed(params: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
-    """Return parameters in which the nodes that a fault hits, or by which it cuts links, have other names."""
+    """Return a fault's parameters with its nodes renamed, both as targets and in partitions."""
     lists = {key: [names.get(each, each) for each in params[key]] for key in ("nodes", "order") if key in params}
     return {**params, **lists} if names else dict(params)
 

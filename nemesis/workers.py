@@ -1,4 +1,4 @@
-"""Workers as faults see them, and the breakpoints at which a fault finds the worker that it hits.
+"""The interface through which faults control library workers, and the breakpoints that select a worker.
 
 A signal at a random time would nearly always come between two calls, where little can go wrong. So a fault sets a
 breakpoint inside a call, and hits the first worker that gets there. A call that is refused sends fewer requests than
@@ -58,7 +58,7 @@ class Worker(BasicNode, Protocol):
     """A node with the role worker. After a signal, nothing else ends or replaces its process until `heal`."""
 
     async def heal(self) -> None:
-        """End its fault: give it a new process if its own is dead."""
+        """Heal the worker's fault, and restart its process if it is dead."""
 
 
 class _Arrival(NamedTuple):

@@ -174,7 +174,7 @@ class LockWorkload(HoldingWorkload):
             yield random.uniform(0, 2 * PAUSE_S)
 
     def _use_hot_locks(self, random: Random) -> Script:
-        """Take a few hot locks in turn, and give each back after one write."""
+        """Take a few contended locks in turn, and release each after one write."""
         for _ in range(HOT_TURNS if self._hot_keys else 0):
             key = self._lasting.choose(random, self._hot_keys)
             outcome = yield Call(self._take, key, {"ttl_s": self.features.ttl_s or round(self.ttl_s / 3, 3)})

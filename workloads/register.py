@@ -73,7 +73,7 @@ class RegisterClient(FacetClient):
 
 
 def _was_written(value: Any) -> bool:
-    """Return whether a value may be one that this workload wrote, or stand for none."""
+    """Return whether a value could have been written by this workload, or means "no value"."""
     return value is None or (type(value) is int and value > 0)
 
 
@@ -98,7 +98,7 @@ class _Writes:
 
 
 class _Deletions(Source):
-    """Writes keys of their own, deletes each a few seconds later, and reads the deleted ones.
+    """Generates operations on separate keys: writes each, deletes it a few seconds later, and then reads it.
 
     A replica that misses a deletion and then merges a snapshot into its old state has the key again.
     """

@@ -188,9 +188,9 @@ class WatchClient(FacetClient):
     async def _watch(
         self, prefix: str, start: int | None, seconds: float, until: int | None = None, stall_s: float = 0
     ) -> Any:
-        """Collect changes for `seconds`; with `until`, up to that revision, which must come in time.
+        """Collect changes for `seconds`. With `until`, stop at that revision, and fail if it does not arrive.
 
-        After the first change, it reads nothing for `stall_s`.
+        To simulate a slow consumer, sleep for `stall_s` after the first change.
         """
         found: dict[str, Any] = {"changes": []}
         changes = found["changes"]
@@ -227,7 +227,7 @@ class WatchClient(FacetClient):
 
     @contextlib.asynccontextmanager
     async def _ended_when_idle(self, limit: asyncio.Timeout, seconds: float) -> AsyncIterator[None]:
-        """End a long watch when no client learns of a new revision any more, as at the end of a run."""
+        """End a long watch once the revision stops advancing, as it does at the end of a run."""
 
         async def end() -> None:
             before = -1

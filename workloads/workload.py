@@ -44,7 +44,7 @@ class Workload(Protocol):
         """Make a client from one unopened object of each facet, in the order of `facets`."""
 
     def generator(self) -> Generator:
-        """Return the operations for the main part of the run, in which faults happen. It has no end."""
+        """Return an infinite generator of operations for the main phase, in which faults are injected."""
 
     def final(self) -> Generator:
         """Return the operations after the last heal, such as final reads. On a healthy cluster it ends by itself."""

@@ -1,4 +1,4 @@
-"""Where the runs of a night or a hunt are done: on this machine, or on the workers of dask."""
+"""Configures where a night or a hunt executes its runs: on this machine, or on dask workers."""
 
 from __future__ import annotations
 

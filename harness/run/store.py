@@ -79,7 +79,7 @@ class RunFolder:
         return folder
 
     def point_latest(self, store: Path) -> None:
-        """Let store/latest link to this folder, which lies in that store."""
+        """Point the symlink `store`/latest at this folder, which must be inside `store`."""
         link = store / f".latest-{self.path.parent.name}-{self.path.name}"  # unique, even if an earlier run was killed
         point_link(store / "latest", self.path.relative_to(store), link)
 
@@ -107,7 +107,7 @@ class RunFolder:
         return path
 
     def append(self, name: str, data: bytes) -> None:
-        """Add data to the end of a file of the run. It raises what `write` does."""
+        """Append data to a file of the run. Raises the same errors as `write`."""
         try:
             with stored_paths.file_inside(self.path, name).open("ab") as file:
                 file.write(data)

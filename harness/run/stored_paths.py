@@ -1,4 +1,4 @@
-"""Checks each path that a command takes from a stored run, an export or a journal. Anybody may have written those."""
+"""Validates paths that come from stored runs, exports and journals, which are untrusted input."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def require_host_path(name: str) -> None:
 
 
 def run_in(store: Path, name: str) -> Path:
-    """Return the folder of a run that a journal names. Only the journal's own store counts, which may have moved.
+    """Resolve a run folder from a journal inside the journal's own store, even if that store has been moved.
 
     Raises:
         UnsafePath: the name leads out of the store.
@@ -67,7 +67,7 @@ def run_in(store: Path, name: str) -> Path:
 
 
 def known_file(night: Path, name: str) -> Path:
-    """Return the file of known findings that the results of a night name, to which `triage` adds.
+    """Return the known-findings file that a night's results name. `triage` appends to it.
 
     Raises:
         UnsafePath: the file is outside the current folder, or is neither a known.toml nor a file that already has

@@ -50,7 +50,7 @@ class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True)
         return {*self.nodes, self.otherwise} - {LEADER, ""}
 
     def links(self) -> dict[str, dict[str, float]]:
-        """Return the effects by direction, as nodes take them."""
+        """Return the effects for each direction, in the format of the node API."""
         directions = (FROM, TO) if self.direction == "both" else (self.direction,)
         return {direction: {"loss": 1.0} if self.cut else self.effects() for direction in directions}
 

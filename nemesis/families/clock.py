@@ -86,7 +86,7 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
             raise ValueError("`clocks` is empty, so no clock would be skewed; name at least one")
 
     def steps(self) -> list[tuple[float, int, float]]:
-        """Return the skew as nodes take it: steps of (seconds, offset in ns, drift)."""
+        """Return the skew in the format of the node API: steps of (seconds, offset in ns, drift)."""
         if self.shape == "strobe":
             return [(self.period_s / 2, round(self.offset_ms * 1e6), 0.0), (self.period_s / 2, 0, 0.0)]
         if self.shape == "walk":
@@ -242,7 +242,7 @@ class Skew:
 
 
 def _objections(name: str, processes: Sequence[ProcessClocks]) -> list[str]:
-    """Compare what the processes of a node read with what they should read."""
+    """Return the mismatches between the clock readings of a node's processes and the planned skew."""
     return [
         f"process {clocks.pid} of {name} reads {which} {reading.offset_ns / 1e6:.3f} ms off, not "
         f"{reading.wanted_ns / 1e6:.3f}"

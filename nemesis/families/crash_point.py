@@ -1,4 +1,4 @@
-"""Crash point: a server is held in a system call on a data file, and then killed, or its call is torn, failed or late.
+"""Crash point: a server is killed in a system call on a data file, or the call is torn, failed or delayed.
 
 Each action stays within what a machine may do to a correct server:
 
@@ -91,7 +91,7 @@ class CrashPoint(AtPoint):
         return (await self._power.verify() if self._power else {}) | await super().verify()
 
     async def heal(self) -> dict[str, Any]:
-        """Start the dead servers. One whose call failed may have given up without dying, so it is killed first."""
+        """Restart the servers. A server whose call failed is killed first, because it may be alive but unusable."""
         await self._disarm()
         await self._kill([name for name, hit in self.hits.items() if hit.action == "fail"])
         if self._power:

@@ -114,7 +114,7 @@ class Damage:
         return {"nodes": list(self._hit)} | sizes
 
     async def verify(self) -> dict[str, Any]:
-        """Return the damage, as the agent has read it back, and the servers' states. Any state is right."""
+        """Return the measured damage and the servers' states. A server may either run or refuse to start."""
         return {
             "damaged": msgspec.to_builtins(self._damaged),
             "states": await states(self._cluster.nodes, self._hit),

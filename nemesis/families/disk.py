@@ -135,7 +135,7 @@ class Disk:
         return evidence | await restart_dead(self._cluster, self._hit)
 
     async def _write(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
-        """Write test files until there are no objections; return the results and the number of delayed flushes."""
+        """Write test files until the disks behave as expected. Return the results and the delayed flush count."""
         nodes = [self._cluster.nodes[name] for name in self._hit]
         found: dict[str, WriteTest] = {}
 

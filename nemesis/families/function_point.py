@@ -1,4 +1,4 @@
-"""Function point: a thread of a Go server is held where it enters a function. Then the server is killed, or goes on.
+"""Function point: a thread of a Go server is held at a function's entry, and the server is then killed or resumed.
 
 A machine may do both to a correct server at any instruction.
 """

@@ -1,4 +1,4 @@
-"""Idle: the clients stop. New writes can repair a replica that is stuck, and so hide it.
+"""Idle: the clients pause, so that new writes cannot repair a stuck replica before it is detected.
 
 After the heal they stay stopped until the other faults are healed, and the run has seen every replica catch up.
 """

@@ -38,7 +38,7 @@ AFTERWARDS_S: Final = 0.3
 
 
 class LagParams(CrashPointParams, frozen=True, kw_only=True):
-    """Parameters of a lag. The work of `during` is repeated throughout the catch-up.
+    """Parameters of a lag fault. The activity named in `during` is repeated while the server catches up.
 
     Attributes:
         behind_s: how long the server is paused at least. A system with the action fill-log does that meanwhile.
@@ -93,7 +93,7 @@ class Lag(CrashPoint):
         return name not in self.hits or self.hits[name].action == "delay"
 
     async def _look(self) -> list[Stage]:
-        """Let the server fall behind, and learn which calls the others make meanwhile."""
+        """Let the server fall behind, and meanwhile record the system calls of the other servers."""
         params, loop = self._params, asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())

@@ -1,4 +1,4 @@
-"""A lost answer: the server has carried out the request. A client that sends it again has it carried out twice."""
+"""Lost answer: the server executes a request, but its response is dropped. A retry executes the request twice."""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ class Membership:
         return system
 
     async def _agreed(self, wanted: set[str]) -> list[str]:
-        """Ask these members for their own lists until each list has exactly these nodes; return them."""
+        """Poll the nodes in `wanted` until each lists exactly `wanted` as the members. Return their names."""
         system, nodes = self._system(), self._cluster.nodes
         names = [name for name in nodes if name in wanted]
 

@@ -104,7 +104,7 @@ def _receiver(function: str) -> str:
 
 
 class Oversleep:
-    """A fault that is over when its injection returns. The heal cleans up after one that was interrupted."""
+    """Holds a leader's thread through an election, all within `inject`. The heal only cleans up."""
 
     def __init__(self, cluster: Cluster, params: OversleepParams) -> None:
         self._cluster, self._params, self._name = cluster, params, params.nodes[0]
@@ -146,7 +146,7 @@ class Oversleep:
         return await restart_dead(self._cluster, self._params.nodes)
 
     async def _learn(self) -> str:
-        """Watch all servers, and choose a function. The leader is watched twice, to leave out its rare work."""
+        """Trace all servers, and choose a function. The leader is traced twice, to exclude rarely called ones."""
         looks = []
         for names in (list(self._points), [self._name]):
             watches = (self._points[name].watch(self._params.watched()) for name in names)
@@ -160,7 +160,10 @@ class Oversleep:
         return next_function(looks, {name for name, site in others.items() if site.recent}, hits, self._params.seed)
 
     async def _replace_leader(self) -> None:
-        """Cut the node off until another one leads, and wait until it knows. It may need the held thread for that."""
+        """Isolate the leader until another node leads, then wait for it to learn of its successor.
+
+        It may never learn that while its thread is held.
+        """
         within_s, self._is_cut = self._params.within_s, True
         await self._partition.inject()
         self._evidence = await self._partition.verify()
@@ -183,7 +186,7 @@ class Oversleep:
 
 
 async def _wait(look: Callable[[], Awaitable[object]], within_s: float) -> bool:
-    """Return whether `look` gives a true value in time."""
+    """Poll `look` until it returns a true value. Return False on timeout."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within_s):
             while True:

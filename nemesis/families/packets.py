@@ -52,7 +52,7 @@ class Packets:
         self._hit: Grudge = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Apply the effects to all links at once; return by node the others whose packets are affected."""
+        """Apply the effects to all links concurrently, and return each node's affected peers."""
         params, note = self._params, {}
         if params.shape == "all":
             self._hit = {name: frozenset(params.order) - {name} for name in params.order}

@@ -62,7 +62,7 @@ class Partition:
         self._cut: Grudge = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Cut the links of all nodes at once; return by node which others it does not hear."""
+        """Cut the links concurrently, and return for each node the peers whose packets it drops."""
         aimed = self._params.shape == "isolate-leader"
         leader = await self._group.leader() if aimed else None
         self._cut = grudge(self._params.shape, self._params.order, leader)
@@ -78,7 +78,7 @@ class Partition:
         return {"unheard": unheard} | note
 
     async def verify(self) -> dict[str, Any]:
-        """Send test packets on every directed link. An open link must deliver them, and a cut one must count them."""
+        """Send test packets on every directed link. Open links must deliver them, and cut links must count drops."""
         return await measure_links(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
 
     async def heal(self) -> dict[str, Any]:

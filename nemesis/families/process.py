@@ -204,7 +204,7 @@ class Process:
         ]
 
     async def _unlimited(self) -> list[str]:
-        """Return an objection for each process that could grow by more than SLACK_BYTES."""
+        """Return an error message for each process whose memory could still grow by more than SLACK_BYTES."""
         found = await asyncio.gather(*(self._nodes[name].memory.usage() for name in self._hit))
         return [
             f"a process of {name} uses {use.used_bytes} bytes, and its limit is {use.limit_bytes or 'none'}"

@@ -70,7 +70,7 @@ class RollingRestart:
         self._late: dict[str, None] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Take all steps. Each kill and each start is measured at once.
+        """Perform the whole restart sequence, and verify each kill and each start immediately.
 
         Raises:
             FaultError: a server does not run before, does not end, or cannot be started.
@@ -127,7 +127,7 @@ class RollingRestart:
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Return who had which part: `n2 restarted while n1 stayed behind, then n2 led`."""
+    """Describe each node's role: `n2 restarted while n1 stayed behind, then n2 led`."""
     params = fault.params
     if "successor" not in params:  # the injection has failed
         return sentences.listing(fault)

@@ -25,7 +25,7 @@ class ServiceKillParams(Params, frozen=True):
 
 
 class ServiceKill:
-    """Services that are dead until the heal. It names no nodes, because all of them lose these services."""
+    """Kills the shared services until the heal. It has no target nodes, because it affects all of them."""
 
     def __init__(self, cluster: Cluster, params: ServiceKillParams) -> None:
         self._cluster = cluster

@@ -1,4 +1,4 @@
-"""Scenarios: schedules that each look for one classic mistake, and know nothing of any one server.
+"""Scenarios: system-independent fault schedules that each provoke one classic bug.
 
 Each TOML file in this folder is one, and needs no other entry. docs/scenarios.md describes the format.
 """
@@ -51,7 +51,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     in_seconds: bool = False
 
     def nodes_near(self, count: int) -> int:
-        """Return the size of cluster that the scenario takes in place of `count` nodes."""
+        """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4."""
         if not self.even or count % 2 == 0 or count < NODES_FOR_FAILOVER:
             return count
         return max(count - 1, NODES_FOR_FAILOVER + 1)
@@ -62,7 +62,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
 
 
 class ScenarioFault(FaultTable, frozen=True):
-    """A table [[fault]] of a scenario. Its times are in failovers."""
+    """A table [[fault]] of a scenario. Its times are multiples of the cluster's failover time."""
 
     delay: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     sweep: dict[str, Annotated[list[Any], msgspec.Meta(min_length=1)]] = msgspec.field(default_factory=dict)
@@ -71,7 +71,7 @@ class ScenarioFault(FaultTable, frozen=True):
 class Scenario(
     msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"facts": "scenario", "faults": "fault"}
 ):
-    """The whole file. Its faults are one episode, which a run repeats."""
+    """A parsed scenario file. Its faults form one episode, which a run repeats."""
 
     facts: ScenarioSpec
     faults: list[ScenarioFault] = []
@@ -82,7 +82,7 @@ class Scenario(
             raise ValueError("a scenario needs a [[fault]] or a [mix]")
 
     def without(self, families: Collection[str]) -> Scenario:
-        """Return the scenario without these families in its mix, unless they are all that the mix has."""
+        """Return the scenario with these families removed from its [mix], unless that would leave the mix empty."""
         if self.mix and (left := [fault for fault in self.mix.faults if fault.kind not in families]):
             return replace(self, mix=replace(self.mix, faults=left))
         return self

@@ -80,7 +80,7 @@ def plan_scenario(
 
 
 def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:
-    """Yield a fault for each episode. Every combination of the values in `sweep` comes before any comes again."""
+    """Yield a variant of the fault for each episode, cycling through all combinations of the values in `sweep`."""
     check_count(math.prod(map(len, table.sweep.values())))
     combinations = list(itertools.product(*table.sweep.values()))
     random.shuffle(combinations)

@@ -47,7 +47,7 @@ class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 def mixed_steps(
     mix: Mix, step_of: Callable[[MixedFault], Step], fixed: Sequence[Step], failover_s: float, random: Random
 ) -> list[Step]:
-    """Return the fixed steps of an episode, and for each interval a fault that fits beside the active ones.
+    """Return an episode's fixed steps, plus one random fault per interval that conflicts with no active fault.
 
     Families that have not come yet go first, so that each episode has all of them.
 

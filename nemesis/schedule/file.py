@@ -113,6 +113,6 @@ def _check_when(when: When, step: Step) -> None:
 
 
 def latest_s(step: Step) -> float:
-    """Return the latest time at which the moment of a fault may come, in seconds."""
+    """Return the latest time at which a fault's trigger event may occur, in seconds."""
     assert step.when is not None
     return step.stop_s - step.when.lasts_s - step.when.delay_ms / 1000

@@ -35,7 +35,7 @@ def workers_needed(schedule: Schedule) -> int:
 
 @dataclass(slots=True)
 class Gates:
-    """Lets a run hold back faults until the cluster is ready for them. The sets have the numbers of faults.
+    """Lets a run delay faults until the cluster is ready for them. Faults are identified by their numbers.
 
     Attributes:
         closed: these may not begin yet. The run removes them.

@@ -134,7 +134,7 @@ def _fixed(
 def fixed_steps(
     path: Path | str, tables: Sequence[FaultTable], nodes: Sequence[str], time_limit_s: float, random: Random
 ) -> list[Step]:
-    """Return the steps of the tables [[fault]] of a file. It takes and raises what `read` does."""
+    """Convert a file's [[fault]] tables to steps. See `read` for arguments and errors."""
     check_count(len(tables))
     fixed = [
         checked_step(f"{path}: [[fault]] {number}", table, nodes, time_limit_s, random)

@@ -18,7 +18,7 @@ class LogTail:
         self._node, self._log, self._at, self._half_line = node, log, at, b""
 
     async def read(self) -> str:
-        """Return the whole lines that are new, with their line feeds; "" also if the node does not answer now.
+        """Return the new complete lines, with their line feeds; "" if there are none or the node does not answer.
 
         A log that has become shorter was replaced, and is read from its start.
         """

@@ -1,4 +1,4 @@
-"""Moments that a fault can wait for: news in a node's status, or a new line in its log.
+"""Events ("moments") that can trigger a fault: a change in a node's status, or a new line in its log.
 
 The run asks every node for its status all the time, and reports the answers to the `MomentWatcher`. While a fault
 waits, it asks every FAST_POLL_S. The watcher reads new lines of the logs by itself, as often.
@@ -113,7 +113,7 @@ class MomentWatcher:
         return all(each >= since_s for each in self._heard_s.values()) and leads == self._has_led
 
     async def pause(self, seconds: float) -> None:
-        """Sleep between two requests for a status; only FAST_POLL_S while a fault waits."""
+        """Sleep between two status polls. While a fault waits for an event, sleep only FAST_POLL_S."""
         if not self._hurry.is_set():
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
@@ -122,7 +122,7 @@ class MomentWatcher:
         await asyncio.sleep(FAST_POLL_S)
 
     async def wait(self, when: When) -> Moment:
-        """Wait until a moment comes. The caller sets the time limit.
+        """Wait until a trigger event occurs. The caller applies the timeout.
 
         Statuses are asked for more often during every wait, also for a line of a log. So the history shows in which
         state the cluster was then.

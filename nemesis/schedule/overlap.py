@@ -1,4 +1,4 @@
-"""Which faults may be active at the same time: those that do not take hold of the same thing. Pure functions.
+"""Decides which faults may overlap: those that need no common exclusive resource. Pure functions.
 
 A family says what it takes hold of (`Family.holds`): links, servers, clocks or clients. Two faults that hold the same
 thing would undo each other. For example, a kill ends the pause of the same server, and the heal of one partition opens
@@ -34,7 +34,7 @@ def share_a_hold(one: Family, other: Family) -> bool:
 
 
 def conflict(one: Family, its: Iterable[str], other: Family, others: Iterable[str]) -> str:
-    """Return what two faults would both hold, such as "the servers of n1"; empty if they may overlap.
+    """Return the resource that two faults both need, such as "the servers of n1"; "" if they may overlap.
 
     Args:
         one: the family of one fault.
@@ -52,7 +52,7 @@ def conflict(one: Family, its: Iterable[str], other: Family, others: Iterable[st
 
 
 def conflict_of_steps(one: Step, other: Step) -> str:
-    """Return what two steps of a schedule would both hold at one time; empty if the schedule shows no conflict."""
+    """Return the resource that two steps need at the same time; "" if the schedule shows no conflict."""
     if one.when or other.when or one.stop_s <= other.start_s or other.stop_s <= one.start_s:
         return ""
     return conflict(family_of(one), _known_nodes(one.params), family_of(other), _known_nodes(other.params))
@@ -91,7 +91,7 @@ def check_count(count: float) -> None:
 
 
 def _known_nodes(params: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the nodes that a fault certainly hits, without those that a leader or a moment will decide."""
+    """Return the targets that are known in advance, without those that depend on the leader or on an event."""
     if params.get("target") == "all-but-leader":
         return ()
     return tuple(node for node in params.get("nodes", ()) if node not in (LEADER, MOMENT))

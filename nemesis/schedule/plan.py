@@ -121,7 +121,7 @@ class _Held:
                 self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
 
     def conflicts(self, each: Family, start_s: float, stop_s: float) -> bool:
-        """Return whether a fixed fault holds anything that a family needs in this time."""
+        """Return whether a fixed fault uses a resource that the family needs during this period."""
         begun = ((hold, bisect_left(self._starts[hold], stop_s)) for hold in each.holds)
         return any(count and self._latest_stops[hold][count - 1] > start_s for hold, count in begun)
 
@@ -177,7 +177,7 @@ class _Planner:
         ]
 
     def _deal(self, bag: Sequence[Family], count: int, first_s: float, slot_s: float) -> list[_Dealt]:
-        """Give each slot the next family in the bag that does not conflict with a fixed fault."""
+        """Assign a family to each time slot, in shuffled rounds of `bag`, avoiding conflicts with fixed faults."""
         random, dealt = self.random, []
         left: list[Family] = []
         for slot in range(count):

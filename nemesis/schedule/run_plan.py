@@ -1,4 +1,4 @@
-"""The faults of one run, of whatever subject: which families it can have, and its schedule."""
+"""Determines which fault families a run supports, and builds its schedule."""
 
 from __future__ import annotations
 
@@ -73,13 +73,13 @@ def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str,
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
-    """Return the families that the groups leave out of this run, each with the reason."""
+    """Return the fault families that groups such as `all` omit from this run, each with the reason."""
     cannot = impossible(config, backend, system)
     return {name: why for name, each in FAMILIES.items() if (why := cannot.get(name) or each.why_not_in_all)}
 
 
 def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
-    """Return the names in --nemesis, each once, with the families of each group in its place.
+    """Return the names in --nemesis without duplicates, with each group replaced by its families.
 
     Args:
         nemesis: names of families and groups, or of one file.
@@ -122,7 +122,7 @@ def check_points(config: RunConfig) -> None:
 
 
 def _limited(schedule: Schedule, config: RunConfig) -> Schedule:
-    """Give the pattern of --points to the faults at points that have neither a site nor a pattern."""
+    """Apply the pattern of --points to each failpoint fault that names neither a site nor a pattern."""
     steps = list(schedule.steps)
     for at, step in enumerate(steps):
         if step.kind in AT_POINTS and not step.params.keys() & {"site", "pattern"}:
@@ -220,7 +220,7 @@ async def check_servers(schedule: Schedule, cluster: Cluster) -> None:
 
 
 def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, system: System) -> None:
-    """Check that this backend and system can have the faults of a run, and its client processes.
+    """Check that this backend and system support a run's faults and client processes.
 
     Raises:
         UsageError: one is not possible; the message says which and why.

@@ -58,7 +58,7 @@ def can_look() -> bool:
 
 
 def look() -> Load:
-    """Return the present load."""
+    """Sample the machine's CPU time and available memory."""
     if 0 < _quota() < cpu_count():
         busy_s = _number(_CGROUP / "cpu.stat", "usage_usec") / 1e6
     else:

@@ -163,7 +163,7 @@ class _Hunting:
         return True
 
     def results(self, known_file: Path, is_finished: bool) -> HuntResults:
-        """Return the results so far. At least half of all runs must have a verdict; single rows need not."""
+        """Return the results so far. Half of all runs must have a verdict, but there is no minimum per row."""
         outcomes = self._journal.outcomes
         results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
         if 2 * (judged := sum(map(is_judged, outcomes))) < len(outcomes):

@@ -124,7 +124,7 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "")
 
 
 def in_store(outcome: Outcome, store: Path) -> Outcome:
-    """Return a stored outcome with its folders in this store. It raises what `stored_paths.run_in` does."""
+    """Return a stored outcome with its paths resolved in this store. See `stored_paths.run_in` for errors."""
 
     def moved(summary: Summary) -> Summary:
         return replace(summary, store=summary.store and str(stored_paths.run_in(store, summary.store)))

@@ -92,7 +92,7 @@ class Canaries:
         return False
 
     async def control(self, patience_s: float, tell: Callable[[str], None]) -> None:
-        """If a canary with a time to live was missing, find out whether one lasts that long without any fault."""
+        """Run a control experiment after a canary with a TTL was lost: does one last that long without faults?"""
         if self._missing and self._kind.ttl_s and self._current:
             age_s, key = min(self._missing)
             lasts_s = min(CONTROL_FACTOR * age_s + 1, CONTROL_SHARE * self._current.ttl_s)

@@ -68,7 +68,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
 
 
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:
-    """Return a configuration with as many nodes as a scenario takes, if the cluster can have that many."""
+    """Return the configuration with the node count that a scenario needs, if the cluster can be resized."""
     count = scenario.facts.nodes_near(config.nodes)
     if count == config.nodes or config.hosts or node_count(config.system) or count < nodes_min(config.system):
         return config

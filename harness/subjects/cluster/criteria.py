@@ -1,4 +1,4 @@
-"""What the run of a cluster is judged by."""
+"""Chooses the checkers that judge a cluster run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from kingslayer.workloads.workload import traits_of
 
 
 def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> Criteria:
-    """Return the checkers of a run's workload, and those of every run. By default the record names the workload."""
+    """Return the workload's checkers and the general ones. Without `workload`, build it from the record."""
 
     def checkers() -> Sequence[Checker]:
         config, features = record.config, record.expected.features if record.expected else None
@@ -42,7 +42,10 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
-    """After a failover, a correct service may grant nothing until the old leases have expired."""
+    """Return the outage checker.
+
+    Workloads with leases are exempt: after a failover, a correct service may wait for old leases to expire.
+    """
     if (expected := record.expected) is None:
         return []
     is_promised = expected.available and workloads.EXPIRING.isdisjoint(workload.facets)

@@ -1,4 +1,4 @@
-"""Determines a facet's features: the declared ones, and by a test whether a disconnect releases locks."""
+"""Determines a facet's features: reads the declared ones, and tests whether a disconnect releases locks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
     """Return the features of the workload's facet on a booted cluster; None if the system states none.
 
     After a timeout, the harness kills a client program. If that frees its locks, a correct server would seem to grant
-    them twice. So unless the description says how a hold ends, this tries it out.
+    them twice. So unless the description declares `ends`, this function tests whether a disconnect releases a lock.
     """
     name = config.facet(workload.facets[0]) if workload.facets else ""
     features = cluster.info.features_of(name)

@@ -1,4 +1,4 @@
-"""Guesses the leader of a cluster whose nodes report no status: from their logs, or else from who refuses clients.
+"""Guesses the leader when nodes report no status, from their logs or from their "not leader" responses.
 
 A guess aims faults, and shows whether a scenario has replaced the leader. It is never recorded as a status, so no
 checker can build an anomaly on it.

@@ -58,7 +58,7 @@ async def conditions(cluster: Cluster) -> dict[str, Condition]:
 
 
 async def compare_conditions(cluster: Cluster, before: Mapping[str, Condition], recorder: Recorder) -> None:
-    """Record for every node whether it is back in its condition before the faults: ok, or info with what differs."""
+    """Record whether each node is back in its state from before the faults: ok, or info with the differences."""
     await asyncio.gather(*(_compare(node, before[name], recorder) for name, node in cluster.machines.items()))
 
 
@@ -175,7 +175,7 @@ async def record_stalls(cluster: Cluster, recorder: Recorder) -> None:
 
 
 async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
-    """Record every server that ended although the harness did not end it, and every machine that is gone."""
+    """Record every unexpected server exit, and every lost machine."""
     alarms = Alarms(cluster.system)
     for node in cluster.nodes.values():
         try:

@@ -1,4 +1,4 @@
-"""The number of files and connections that this process may have open."""
+"""Raises this process's limit on open file descriptors."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Lets the run of a cluster go by progress instead of by the clock.
+"""Paces a cluster run: faults wait until the cluster has made progress, instead of starting at fixed times.
 
     baseline → [ store a canary → faults → heal → recover → read the canary back ]* → enough evidence
 
-The clients work all the time. Each arrow waits for its condition, and does so during the quiet time that the schedule
-has anyway. So a healthy cluster on a fast machine delays nothing. Otherwise the later faults and the end of the run
-move by the same amount, and the plan stays what the seed made it.
+The clients keep working throughout. Each step waits for its condition during the schedule's gaps between faults, so a
+healthy cluster on a fast machine causes no delay. A longer wait postpones the later faults and the end of the run by
+the same amount. The faults and their order do not change.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ OK_WANTED: Final = 100
 """Without a time limit from the user, clients go on until they have this many successes."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
-"""The last phase waits at least FINAL_TIMEOUT_S for an answer, and this many times the latency of the baseline."""
+"""The final phase's timeout is this multiple of the baseline latency, but at least FINAL_TIMEOUT_S."""
 
 
 class Pace:
     """Decides when each fault may begin, and when the clients stop.
 
     Attributes:
-        config: with the load that the clients have now.
+        config: the run's configuration, with the current rate, concurrency and timeout.
         is_holding: the clients must go on, even after the time limit.
     """
 
@@ -80,11 +80,11 @@ class Pace:
         self._has_led = asyncio.Event()
 
     def clients(self) -> Generator:
-        """Return the workload's operations, at this pace."""
+        """Return the workload's generator, limited to the run's current rate and duration."""
         return _Paced(self, self._workload.generator())
 
     def begin_last_phase(self, drive: Drive) -> float:
-        """Give the clients a timeout that a cluster which is only slow does not miss, and return it."""
+        """Raise the operation timeout for the final phase, so that a slow cluster can answer. Return the timeout."""
         generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self._meter.latency_s)
         timeout_s = max(self.config.op_timeout_s, round(min(generous_s, RESTART_S), 1))
         self._is_last_phase = True
@@ -94,11 +94,11 @@ class Pace:
     async def lead(
         self, drive: Drive, fitted: Callable[[RunConfig], None], shortened: Callable[[int], float | None]
     ) -> None:
-        """Open the gate of each fault when its time has come.
+        """Measure the baseline, then let each fault start once the cluster has recovered from the earlier ones.
 
         Args:
-            fitted: gets the configuration after the baseline.
-            shortened: gets the number of faults that are over. If those are enough, it returns a new time limit.
+            fitted: called with the configuration once the baseline has adapted the load.
+            shortened: called with the number of finished faults. It returns a new time limit to skip the rest.
         """
         begin_s = self._now_s()
         drive.observe(self._meter.note)
@@ -110,7 +110,7 @@ class Pace:
                 await (self._recover(self._steps[:at]) if at else self._baseline())
                 if limit_s := shortened(at):
                     self.config = msgspec.structs.replace(self.config, time_limit_s=limit_s)
-                if limit_s or self._may_be_stuck:  # a further fault could repair it before liveness is judged
+                if limit_s or self._may_be_stuck:  # a further fault could repair the cluster, and hide the bug
                     self.gates.cancel(self._steps[at:])
                     self._steps = self._steps[:at]
                     break
@@ -127,8 +127,8 @@ class Pace:
     async def read_back(self) -> None:
         """Read the last canary back, if that was not possible before the cluster had recovered.
 
-        After a restart, a correct server may grant nothing for as long as its longest time to live. That is the one of
-        the canary, so this waits it out before liveness is judged.
+        After a restart, a correct server may grant nothing until its longest TTL has expired. The canary has the
+        longest TTL, so this method allows for that time before liveness is judged.
         """
         if canaries := self._canaries:
             await self._has_led.wait()
@@ -142,7 +142,7 @@ class Pace:
             drive.set_load(config.concurrency, config.op_timeout_s)
 
     async def _baseline(self) -> None:
-        """Wait until the healthy cluster has state, and has done each operation whose liveness is judged later."""
+        """Wait until clients have stored data, and each operation with a liveness check has succeeded once."""
         await self._succeeded(traits_of(self._workload).stores, 0, "before the first fault")
         for f in must_recover(self._workload):
             await self._succeeded([f], 0, "before the first fault")
@@ -174,12 +174,12 @@ class Pace:
             with suppress(HarnessError):  # the run notices by itself when a machine is gone
                 while await self._cluster.why_silent(name) and await node.state() == "running":
                     if self._now_s() >= end_s:
-                        return  # and nobody waits for it again: the checker of recovery judges it
+                        return  # never wait for this node again; the recovery checker judges it
                     await asyncio.sleep(READY_POLL_S)
         self._starts[name] = node.starts
 
     async def _guard(self, due_s: float) -> None:
-        """Give the next fault a canary. If it would be half expired when the fault is due, renew it shortly before."""
+        """Store a canary before the next fault. If half its TTL would be over by then, store another just in time."""
         if (canaries := self._canaries) is None:
             return
         begin_s = self._now_s()
@@ -205,7 +205,7 @@ class Pace:
                 await asyncio.sleep(POLL_S)
 
     async def _succeeded(self, fs: Collection[str], since_ns: int, when: str) -> None:
-        """Wait for the success of one of these operations, or of any if there are none, that began after a time."""
+        """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s, latest = self._now_s(), self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
@@ -214,7 +214,7 @@ class Pace:
             await asyncio.sleep(POLL_S)
 
     def _give_up(self, what: str, waited_s: float) -> None:
-        """Record why the run cannot be valid. It then waits for nothing more, but may still find an anomaly."""
+        """Record that a wait timed out, and skip later waits. The run cannot be valid, but may find an anomaly."""
         if self._has_given_up:
             return
         self._has_given_up, signs = True, []
@@ -234,7 +234,7 @@ class Pace:
 
 @dataclass
 class _Continued(Generator):
-    """A generator that goes on where it was when it is started again."""
+    """Wraps a generator so that a second `start` resumes it instead of restarting it."""
 
     inner: Generator
     source: Source | None = None
@@ -254,7 +254,7 @@ class _Paced(Generator):
 
 
 class _PacedSource(Source):
-    """The calls of a workload, with the rate, the clients and the end that the pace has at each moment."""
+    """Emits a workload's calls, following the current rate, concurrency and time limit of a Pace."""
 
     def __init__(self, pace: Pace, inner: Generator, random: Random) -> None:
         self._pace, self._inner, self._random = pace, inner, random

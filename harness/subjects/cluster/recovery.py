@@ -1,6 +1,6 @@
-"""Waits until every node serves again after the last heal, and finds out what is the matter with those that do not.
+"""Waits until every node serves again after the last heal, and diagnoses the nodes that do not.
 
-A server may end by itself, and expect somebody to start it again. So the harness starts dead servers here, as a
+A server may exit on purpose, and expect to be restarted. So the harness starts dead servers here, as a
 supervisor would. The checker checkers/every_run/recovery.py decides from the recorded events.
 """
 
@@ -32,7 +32,7 @@ from kingslayer.platforms import load_average
 
 T = TypeVar("T")
 Ask = Callable[[], Awaitable[str]]
-"""Looks once whether a node serves. It returns why the node does not; empty if it does."""
+"""Probes a node once. Returns the reason for a failure, or "" if the node serves."""
 
 POLL_S: Final = 0.05
 ASK_S: Final = 2.0
@@ -51,7 +51,7 @@ TASKS_MAX: Final = 3.0
 """A machine with more runnable tasks per CPU is overloaded: the time that nodes get grows in proportion."""
 
 LONGER_MAX: Final = 3.0
-"""How many times as long to wait at most because of that."""
+"""The largest factor by which overload extends a wait."""
 
 LOG_BYTES: Final = 8000
 NO_COMMAND: Final = 127
@@ -61,19 +61,19 @@ _WRITE: Final = "head -c 100000 /dev/zero > .write-test && sync .write-test; don
 
 
 def load() -> float:
-    """Return how many tasks the machine has for each of its processors, on average over the last minute."""
+    """Return the one-minute load average per CPU."""
     if isinstance(asyncio.get_running_loop(), SimulatedLoop):
-        return 0.0  # virtual time does not feel them, and a seed must replay on any machine
+        return 0.0  # load does not affect virtual time, and a seed must replay on any machine
     return load_average() / (os.cpu_count() or 1)
 
 
 def slowdown() -> float:
-    """Return how many times as long as usual to wait, because the machine is overloaded."""
+    """Return the factor by which to extend timeouts: 1 normally, and up to LONGER_MAX on an overloaded machine."""
     return min(LONGER_MAX, max(1.0, load() / TASKS_MAX))
 
 
 def is_virtual(config: RunConfig) -> bool:
-    """Return whether the time of this run is virtual. Then it does not depend on the machine, and nothing adapts."""
+    """Return whether a run uses virtual time. Such a run does not adapt to the machine's speed."""
     return config.exact or backend_name(config.backend) == SIMULATED
 
 
@@ -97,11 +97,9 @@ async def recover(
     """Wait until every node serves, and record for each node whether it does.
 
     Args:
-        cluster: its faults are over.
-        recorder: gets the events.
         patience_s: how long to wait. On an overloaded machine it takes longer.
-        healed: whether all faults were seen to be gone. Otherwise dead servers are not started: they may be no members.
-        tell: receives who is waited for.
+        healed: whether all heals were verified. If not, dead servers stay down, because they may have been removed.
+        tell: receives a progress message that names the late nodes.
 
     Returns:
         The names of the nodes that do not serve.
@@ -123,13 +121,13 @@ async def require_answers(
     patience_s: float,
     tell: Callable[[str], None],
 ) -> None:
-    """Wait until the nodes answer a read that have answered no client in the last phase, and record those that do not.
+    """Probe each node that served no client in the final phase with reads, and record those that never answer.
 
     Call it after that phase, if all nodes are ready. The reads are not in the history. The arguments are those of
     `recover`, and:
 
     Args:
-        routes: of the run's clients.
+        routes: tells which nodes answered the clients, and which read to repeat.
         client: returns a new client of a node.
     """
     reads = routes.reads
@@ -184,9 +182,9 @@ async def silent_nodes(
     tell: Callable[[str], None] = lambda text: None,
     asks: Mapping[str, Ask] | None = None,
 ) -> Mapping[str, Silence]:
-    """Wait until the nodes serve; return by name what is the matter with those that do not.
+    """Wait until the nodes serve. Return a diagnosis for each node that does not, by name.
 
-    `asks` says which nodes, and how each is asked. By default the system's `ready` is asked about all. `recover`
+    `asks` maps node names to probes. By default, all nodes are probed with the system's `ready`. `recover`
     describes the other arguments.
     """
     asks = {name: partial(cluster.why_silent, name) for name in cluster.names} if asks is None else asks
@@ -204,7 +202,7 @@ async def silent_nodes(
                 break
             await asyncio.wait(tasks, timeout=POLL_S)
             now_s = loop.time()
-            looked_s = min(now_s - last_s, 2 * POLL_S)  # a harness that was stopped did not look
+            looked_s = min(now_s - last_s, 2 * POLL_S)  # do not count time in which the harness was stalled
             waited_s += looked_s / max(1.0, load() / TASKS_MAX)
             last_s = now_s
             if not told and now_s - start_s >= TELL_S:
@@ -232,7 +230,7 @@ class _Watch:
         self._may_start = may_start
         self._starts = 0
         self._refusal = ""
-        self._last_words: tuple[str, ...] = ()  # of a server that was started here, and has ended again
+        self._last_words: tuple[str, ...] = ()  # the last log lines of a restarted server that exited again
 
     async def run(self) -> None:
         """Return when the node serves, when it is not a member any more, or when its machine is gone."""
@@ -252,7 +250,7 @@ class _Watch:
         self.serves = True
 
     async def silence(self, waited_s: float, busy: str) -> Silence:
-        """Return what is the matter with the node, which does not serve."""
+        """Diagnose a node that does not serve: collect its state, last log lines and membership."""
         state = await self._state()
         return Silence(
             why=await self._ask(),
@@ -291,7 +289,7 @@ class _Watch:
         return ()
 
     async def _is_member(self) -> bool:
-        """Return whether the node is a member of the cluster. It is, unless others that answer do not know it."""
+        """Return False if other nodes answer and none of them lists this node as a member."""
         system = self._cluster.membership
         if system is None:
             return True

@@ -1,4 +1,4 @@
-"""What a scenario needs of a run: fitting settings, the failover of the system, and evidence that it was played."""
+"""Selects the scenarios that fit a system, scales them to its failover time, and checks that they took place."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ MARGIN: Final = 1.5
 FAILOVER_S_MIN: Final = 0.75
 """Shorter faults would hardly outlast their own injection."""
 OP_TIMEOUT_S_MIN: Final = 0.25
-"""On real nodes, which may share two processors with the harness."""
+"""The shortest operation timeout on real nodes, which may share two CPUs with the harness."""
 SEEN_WITHIN_NS: Final = 300_000_000
-"""A leader shows only in the next status that is asked for."""
+"""A new leader still counts this long after an episode, because only the next status poll reveals it."""
 PATIENCE_S: Final = 30.0
 SITUATION: Final = "scenario's situation"
-"""The name of the gap in a verdict whose scenario had all its faults, but could not see what they caused."""
+"""The check that a verdict lists as a gap if all faults were injected, but their effect could not be observed."""
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
@@ -51,14 +51,17 @@ OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 
 
 def suited(config: RunConfig) -> RunConfig:
-    """Return a configuration with the system's small settings if it has a scenario. Options that were given stay."""
+    """Add the system's `small` options to the configuration if its scenario asks for them. The user's options win."""
     if not (scenario := scenario_in(config.nemesis)) or not scenario.facts.small:
         return config
     return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
 
 
 def is_store(system: System, fitting: Collection[str]) -> bool:
-    """Return whether a system is a general store. Its locks and tasks are keys, which any one workload covers."""
+    """Return whether a system counts as a general-purpose store.
+
+    Such a store keeps locks and tasks as ordinary keys, so a scenario needs no separate runs for them.
+    """
     return not (is_users(system) and OF_STORES.isdisjoint(fitting))
 
 
@@ -71,12 +74,12 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
 
 
 def concerns(scenario: Scenario, system: System) -> bool:
-    """Return whether the system has the parts that a scenario is about. If not, the suite does not even list it."""
+    """Return False if a scenario needs a shared service and the system has none. The suite then does not list it."""
     return not scenario.facts.services or bool(services_of(system))
 
 
 def unmixed(system: System, impossible: Collection[str]) -> set[str]:
-    """Return the families that a mix leaves out: those that are impossible, or that the system does not survive."""
+    """Return the fault families to drop from a scenario's [mix]: impossible ones, and those outside `survives`."""
     return {*impossible, *(FAMILIES.keys() - (info_of(system).survives or FAMILIES))}
 
 
@@ -102,12 +105,11 @@ def why_unfit(
 ) -> str:
     """Return why the suite leaves out a scenario; empty if it fits.
 
-    What the system is comes before what the user could add, so that nobody follows advice in vain.
+    Reasons that the user cannot fix come first, so that nobody adds a setting only to meet the next obstacle.
 
     Args:
-        scenario, system, nodes: of the run.
-        fitting: the workloads that the system can have.
-        impossible: the reason for each family of faults that cannot come.
+        fitting: the workloads that the system supports.
+        impossible: the fault families that cannot be injected, each with the reason.
     """
     info, facts = info_of(system), scenario.facts
     scenario = scenario.without(unmixed(system, impossible))
@@ -167,7 +169,7 @@ async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: Lead
 async def timed(
     config: RunConfig, draft: Schedule, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
 ) -> tuple[RunConfig, Schedule, float]:
-    """Return the configuration and the schedule of a scenario on a booted cluster, and the failover in seconds.
+    """Measure the failover time and scale a scenario to it. Return (config, schedule, failover in seconds).
 
     Args:
         draft: the plan from before the boot. The nodes are equipped for its families.
@@ -186,7 +188,7 @@ async def timed(
 
 
 def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
-    """Return what `timed` has returned, but with at least as many episodes as there are nodes."""
+    """Extend a scenario's time limit and schedule to at least one episode per node."""
     needed_s = _time_for(config.nodes, config, schedule, failover_s)
     config = replace(config, time_limit_s=max(config.time_limit_s, needed_s))
     return config, _replanned(config, schedule, failover_s)
@@ -205,11 +207,11 @@ def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: flo
 
 @dataclass(frozen=True)
 class Reached:
-    """Implements protocols.Checker: whether a run has played its scenario.
+    """Checks that a run reached the situation that its scenario aims at. Implements protocols.Checker.
 
     Detects: a run in which no episode had all of its faults and as many new leaders as the scenario names. If
         the leader is unknown, each node must instead have stood in for it in an episode with all of its faults.
-    Cannot detect: whether the events came in the very order in which a mistake of this server shows.
+    Cannot detect: whether the events occurred in the exact order that triggers a bug in this server.
     Cost: one pass over the statuses.
     Why it is sound: it never accuses; it only withholds the verdict valid.
     """
@@ -246,7 +248,7 @@ class Reached:
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
-        """Return the episodes in which each fault came, by number."""
+        """Return the episodes whose faults all took effect, by episode number."""
         windows = {each.fault: each for each in history.faults if each.verified and each.params.get("hits") != {}}
         episodes = defaultdict(list)
         for step in self.schedule.steps:

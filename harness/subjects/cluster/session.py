@@ -51,7 +51,7 @@ SYSTEM_MEMBERS: Final = ("name", "version", "backends", "facets", "logs", "insta
 
 
 class Prepared(NamedTuple):
-    """A run that is possible: its configuration with all defaults filled in, its workload, and its faults."""
+    """A validated run: its configuration with all defaults filled in, its workload, and its fault schedule."""
 
     config: RunConfig
     workload: workloads.Workload
@@ -66,7 +66,7 @@ class Session:
         system: the system under test; its files are installed on this host.
         backend: where its nodes run.
         paths: files that every node must be able to read.
-        sandbox: in which its runs are done; None if this process does them.
+        sandbox: the container or VM that executes the runs; None if this process does.
     """
 
     system: System
@@ -76,18 +76,17 @@ class Session:
 
     @classmethod
     def find(cls, config: RunConfig, *, is_local: bool = False, backend: Backend | None = None) -> Session:
-        """Find system and backend, and install nothing. It raises what `open` does.
+        """Resolve the system and the backend without installing anything. Raises the same errors as `open`.
 
         Args:
-            config: of a run.
             is_local: this process must reach the nodes, so no sandbox is chosen.
-            backend: is taken as it is.
+            backend: use this backend instead of choosing one.
         """
         if config.nodes < 1:
             raise UsageError(
                 f"--nodes {config.nodes}: a cluster needs at least 1 node", "give a larger number, such as 3 or 5"
             )
-        read_options(config.given(), any_time=True)  # a RunConfig that a program made has passed no other check
+        read_options(config.given(), any_time=True)  # a RunConfig built in Python has not been validated yet
         allow_open_files(config)
         system = _conforming(system_of(config), config.system)
         _check_info(config, system)
@@ -146,7 +145,7 @@ class Session:
         return cls(system, backend, tuple(dict.fromkeys(paths)), found.sandbox)
 
     def missing_client(self, config: RunConfig) -> UsageError | None:
-        """Return the error for a client library that runs would lack. The harness's Docker image has them all."""
+        """Return an error if the system's client library is missing. The harness's Docker image has all of them."""
         return None if self.sandbox and not config.exact else missing_client(self.system)
 
     def describe(self) -> str:
@@ -154,11 +153,11 @@ class Session:
         return (self.sandbox or self.backend).describe()
 
     def can_reuse(self, config: RunConfig) -> bool:
-        """Return whether runs can share standing clusters. Those have one version, and machines on this host."""
+        """Return whether runs can reuse a cluster, which requires local machines and a single server version."""
         return not (self.sandbox or config.hosts or config.upgrade_to)
 
     def left_out(self, config: RunConfig) -> dict[str, str]:
-        """Return the families that groups leave out, each with the reason. A system's `not_in_all` adds its own."""
+        """Return the fault families that groups such as `all` omit, each with the reason."""
         return {**info_of(self.system).not_in_all, **left_out(config, self.backend, self.system)}
 
     def impossible(self, config: RunConfig) -> dict[str, str]:
@@ -190,7 +189,7 @@ class Session:
         return prepared
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
-        """Return the schedule of a run. It tells and raises as `prepare` does."""
+        """Plan and validate a run's fault schedule, and report it to the observer. Raises as `prepare` does."""
         missing = self.left_out(config)
         is_scenario = scenario_in(config.nemesis) is not None
         schedule = plan_run(config, unmixed(self.system, self.impossible(config)) if is_scenario else missing)
@@ -212,11 +211,11 @@ class Session:
             )
 
     def parts(self, prepared: Prepared) -> frozenset[str]:
-        """Return the parts that the nodes must have for the faults of a run."""
+        """Return the node instrumentation that a run's faults need; see parts.Parts."""
         return parts_for(families_of(prepared.schedule), self.backend.lacks)
 
     def perform(self, prepared: Prepared, observer: Observer, work: Callable[[Subject, Stop], Awaitable[T]]) -> T:
-        """Start the machines, do some work with the subject of a run, and remove them. A signal sets the Stop.
+        """Start the machines, await `work(subject, stop)`, and remove the machines. A signal sets `stop`.
 
         A sandbox starts its machines itself.
         """
@@ -239,9 +238,8 @@ class Session:
         """Start the machines, and remove them at the end.
 
         Args:
-            config: says how many.
             stop: when set, the start is abandoned.
-            parts: the parts that the nodes must have for the faults, see parts.Parts.
+            parts: the node instrumentation that the faults need; see parts.Parts.
         """
         cluster = Cluster(self.backend, self.system, config.node_names())
         await unless(stop, cluster.up(self.paths, parts))
@@ -255,7 +253,7 @@ class Session:
 
 
 def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:
-    """Return the workload of a run, after checking the options that it and the system get."""
+    """Create a run's workload, and validate the options of the workload and the system."""
     workload = workloads.find(config.workload)(config.options if has_cas else {**config.options, "cas": "no"})
     check_options(config, workload)
     return workload
@@ -274,7 +272,7 @@ def _check_info(config: RunConfig, system: System) -> None:
 
 
 def _check_rate(config: RunConfig) -> None:
-    """Refuse a run without operations. A few may be enough for a verdict, together with the final reads."""
+    """Refuse a rate and time limit that allow less than one operation."""
     if config.rate and not config.schedule and config.rate * config.time_limit_s < 1:
         what = f"--rate {config.rate:g} for {config.time_limit_s:g} s gives less than one operation"
         raise UsageError(
@@ -304,7 +302,7 @@ def _needs_next_version(config: RunConfig) -> bool:
 
 
 async def _install(system: System) -> Sequence[Path]:
-    """Return the result of the system's install. A user's one may block the event loop, and is stopped all the same."""
+    """Call the system's `install`. A signal interrupts it even if the user's code blocks the event loop."""
     if not is_users(system):
         return await system.install()  # Ctrl-C interrupts it
     stop = Stop()
@@ -326,7 +324,7 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
     """Check that the system, or the workload if there is one, knows each option and its value.
 
     Raises:
-        UsageError: neither does.
+        UsageError: an option or a value is unknown.
     """
     known = {**info_of(find_system(config.system)).options, **(workload.options if workload else {})}
     for name, value in config.options.items():
@@ -345,7 +343,7 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
     """Check that the system has the facets that the workload needs, in the chosen varieties.
 
     Raises:
-        UsageError: one is missing.
+        UsageError: a facet is missing.
     """
     fitting = ", ".join(fitting_workloads(system)) or "none"
     for name in (*workload.facets, *config.facets):
@@ -365,20 +363,20 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
 
 
 def _cas_lack(system: System) -> str:
-    """Return the end of a sentence about what the system's compare-and-set cannot do; empty if it can do all."""
+    """Describe the limit of the system's compare-and-set for an error message; "" if it has none."""
     info = info_of(system)
     return "has no cas operation" if not info.has_cas else "" if info.cas_creates else "has no cas that creates a key"
 
 
 def fitting_workloads(system: System) -> list[str]:
-    """Return the workloads that a system runs unless the user names some. A mere queue or log runs its own."""
+    """Return a system's default workloads. `queue` and `log` are included only if no other workload fits."""
     unfit = workloads.BUILT_ON_CAS if _cas_lack(system) else ()
     names = [name for name in workloads.fitting(system.facets) if name not in unfit]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
 
 
 def default_workload(config: RunConfig) -> str:
-    """Return the workload for a run whose user names none: the usual one, or else the best one that the system has."""
+    """Choose a workload that the system supports, preferring the scenario's workloads or else the default one."""
     system = _conforming(system_of(config), config.system)
     fitting = fitting_workloads(system)
     scenario = scenario_in(config.nemesis)
@@ -388,7 +386,7 @@ def default_workload(config: RunConfig) -> str:
 
 
 def workloads_for_bug(system: System, bug: object) -> list[str]:
-    """Return the workloads that can show a deliberate bug of a system. Most systems do not say, and then all can."""
+    """Return the workloads that can detect a deliberate bug; all fitting ones if `bug_facets` does not list it."""
     facets = info_of(system).bug_facets.get(str(bug))
     fitting = fitting_workloads(system)
     return [name for name in fitting if not facets or {*facets} & {*workloads.find(name)({}).facets}]
@@ -398,7 +396,7 @@ def check_bug(config: RunConfig, system: System) -> None:
     """Check that the workload uses the part of the system that has the chosen bug. Otherwise VALID would mislead.
 
     Raises:
-        UsageError: it does not.
+        UsageError: the workload cannot detect the bug.
     """
     bug = config.options.get("bug")
     if bug not in info_of(system).bug_facets or config.facets:  # a variety may be built from other facets
@@ -413,7 +411,7 @@ def check_run(config: RunConfig) -> None:
     """Check that a run is possible, as far as that is known without installing or starting anything.
 
     Raises:
-        UsageError: it is not.
+        UsageError: the configuration is invalid.
         ClusterError: no backend works.
     """
     _workload(config)  # its message for a wrong option is better than that of the system's constructor
@@ -426,7 +424,6 @@ def run(
     """Start a cluster, do one run on it, and remove the cluster.
 
     Args:
-        config: of the run.
         store: folder in which the run is stored.
         observer: receives the progress. By default warnings are logged, and nothing else is shown.
         has_report: whether report.html is written.

@@ -182,7 +182,7 @@ class StandingCluster:
         return self._wait(whole(), stop)
 
     def restore_size(self) -> None:
-        """Go back to the usual number of machines, after a run that had another number."""
+        """Restore the default number of machines after a run that resized the cluster."""
         if self._cluster.names != (names := self._config.node_names()):
             self.wait(self._equip(names, self._parts, Stop()))
 
@@ -226,7 +226,7 @@ class StandingCluster:
                 self._runner.close()
 
     def _renew(self, config: RunConfig, options: Mapping[str, Any]) -> None:
-        """Replace the System object, which may hold state of the last boot, by one with these options."""
+        """Create a new System object with these options, because the old one may hold state from the last boot."""
         system = system_of(msgspec.structs.replace(config, options=dict(options)))
         nodes, services = self.nodes, self._cluster.services
         self._cluster = Cluster(self.backend, system, self._cluster.names)

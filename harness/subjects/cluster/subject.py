@@ -50,14 +50,14 @@ from kingslayer.workloads.workload import stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
 RECOVER_S: Final = BOUND_S + 1.0
-"""How long nodes may take to serve again, besides the length of the longest fault. The checker needs BOUND_S."""
+"""How long nodes may take to serve again, plus the length of the longest fault. The checker needs BOUND_S."""
 FINAL_S: Final = 15.0
 DENSE_S: Final = 2.0
 """With a shorter --interval, faults are meant to hit a cluster that still recovers, so only the first one waits."""
 CLIENT_PROCESSES: Final = 4
-"""This many there are if a fault needs them and the user has not asked for any."""
+"""The default number of client processes, if a fault needs them."""
 STATED_SHARE: Final = 0.5
-"""A system states its worst failover. Beside a measured one, it counts with this share in the bound of an outage."""
+"""A declared failover time is a worst case. A scenario's outage bound uses at least this fraction of it."""
 
 
 class ClusterSubject(Subject):
@@ -65,7 +65,7 @@ class ClusterSubject(Subject):
 
     Args:
         cluster: its machines are running.
-        config, workload, schedule: of the run, as Session.prepare returns them.
+        config, workload, schedule: the result of Session.prepare.
     """
 
     def __init__(self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule) -> None:
@@ -76,14 +76,14 @@ class ClusterSubject(Subject):
         self._if_aimed: tuple[float, int] | None = None
 
     def name(self) -> str:
-        """Return what the run tests. A user's system has a name of its own, which its file or class may lack."""
+        """Return "system-version-workload", with the system's declared name rather than its file or class name."""
         return f"{self._cluster.system.name}-{self.config.version}-{self.config.workload}"
 
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Boot the system. After the block, record how its servers ended, and fetch their logs."""
         cluster, system = self._cluster, self._cluster.system
-        Alarms(system)  # a wrong pattern is told before the run
+        Alarms(system)  # report an invalid log pattern before the run
         starts = {name: node.starts for name, node in cluster.nodes.items()}
         await self._boot(run)
         self._features = (
@@ -131,7 +131,7 @@ class ClusterSubject(Subject):
             await run.briefly(antithesis.record(cluster, starts, run.folder, run.recorder))
 
     async def _time(self, run: Run, played: Scenario) -> None:
-        """Plan a scenario in this cluster's failovers. While the leader is unknown, each node gets an episode."""
+        """Scale a scenario to this cluster's failover time. If the leader is unknown, plan an episode per node."""
         planned = timed(self.config, self.schedule, played.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s = await unless(run.stop, planned)
         self._failover_s = max(self._failover_s * STATED_SHARE, failover_s)
@@ -200,7 +200,7 @@ class ClusterSubject(Subject):
         return jobs + [process.lost() for process in cluster.clients.values()]
 
     async def _watch(self, name: str, recorder: Recorder) -> None:
-        """Record a node's status again and again, and pass it on to faults that wait for a moment."""
+        """Poll and record a node's status, and pass it to the faults that wait for an event such as an election."""
         process = f"{STATUS}:{name}"
         while True:
             recorder.record(process, "invoke", STATUS, name, None, None)
@@ -239,7 +239,7 @@ class ClusterSubject(Subject):
         return [lead, *self._aim.jobs(drive.routes, self._watcher)]
 
     def _keep_load(self, run: Run, fitted: RunConfig) -> None:
-        """Store the load that the baseline has chosen, so that the replay line has it."""
+        """Store the load settings that the baseline chose, so that the replay command includes them."""
         if fitted != self.config:
             load = f"--concurrency {fitted.concurrency} --rate {fitted.rate:g} --op-timeout {fitted.op_timeout_s:g}"
             run.observer.phase(f"the cluster is slow here, so the run goes on with {load}")
@@ -261,7 +261,7 @@ class ClusterSubject(Subject):
                 await self._final_phase(run, drive)
 
     def _require_relays_used(self) -> None:
-        """Raise ContractError if the clients went round the relays, so that the faults of connections hit nothing."""
+        """Raise ContractError if the clients bypassed the relays, because connection faults then had no effect."""
         relays = self._cluster.relays
         if relays and not any(link.carried_bytes for link in relays.values()):
             message = (
@@ -303,7 +303,7 @@ class ClusterSubject(Subject):
         return criteria(record, self._workload)
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Say how to find out whether the user's clients are to blame for an anomaly."""
+        """Add a hint to an invalid verdict of a user's system: `kingslayer try` can rule out a client bug."""
         if summary.verdict != "invalid" or not is_users(self._cluster.system):
             return summary
         command = f"`kingslayer try {command_line([self.config.system])}`"
@@ -316,5 +316,5 @@ class ClusterSubject(Subject):
 
 
 def _is_dealt_calmly(config: RunConfig) -> bool:
-    """Return whether the seed has planned the faults, with time for the cluster to recover between them."""
+    """Return whether the faults are randomly planned, and far enough apart for the cluster to recover."""
     return not config.schedule and nemesis.FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S

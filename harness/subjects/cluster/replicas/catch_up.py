@@ -23,12 +23,12 @@ LOOP_GAP_S: Final = 0.7
 LOOP_S: Final = 10.0
 """A node is in a loop if it installs snapshots at most LOOP_GAP_S apart for this long."""
 PROGRESS_FACTOR: Final = 3
-"""The wait for a replica that makes progress is this many times as long."""
+"""A replica that is still making progress gets this multiple of `bound_s`."""
 
 
 @dataclass
 class _Replica:
-    """The highest index of a node, since when it has reported that, and since when it has been installing snapshots."""
+    """One replica's progress: its highest applied index, and timestamps that reveal a stall or a snapshot loop."""
 
     index: int
     since_s: float
@@ -39,7 +39,7 @@ class _Replica:
 
 @dataclass
 class CatchUpWait:
-    """One wait for the replicas.
+    """Polls the replicas until all have caught up, one is stuck, or the time is over.
 
     Args:
         indexes: returns the applied indexes of the nodes that answer.
@@ -65,7 +65,7 @@ class CatchUpWait:
         self._nudged_s: float | None = None
 
     async def run(self) -> bool:
-        """Record how far each replica has come. Return whether one is stuck."""
+        """Wait for the replicas, and record the lag of each. Return whether one is stuck."""
         begin_s = tried_s = self._now_s()
         while not self.is_disturbed():
             await self._look()
@@ -105,7 +105,10 @@ class CatchUpWait:
         self._replicas = {name: known for name, known in self._replicas.items() if now_s < known.answered_s + SILENT_S}
 
     def _is_installing(self, name: str) -> bool:
-        """If half of the nodes log such lines, the lines do not mean that a node needs repair."""
+        """Return whether a node has just logged a snapshot install.
+
+        If at least half of the nodes have, the log line is taken for routine, and the result is False.
+        """
         since_s = self._now_s() - LOOP_GAP_S * self.slowdown
         busy = [node for node, last_s in self.logs.installed_s.items() if last_s > since_s]
         return name in busy and 2 * len(busy) < len(self.names)

@@ -1,4 +1,4 @@
-"""Records what is learned about the replicas. Digests that agree are only counted."""
+"""Writes the replicas' applied indexes and digest mismatches to the history. Matching digests are only counted."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kingslayer.history.op import APPLIED, COMPARED, DIGEST, RUN
 
 
 class Evidence:
-    """The record of one run's replicas.
+    """Records observations of the replicas in a run's history.
 
     Attributes:
         agreements: by node, how many of its digests equalled another node's. If digests are logged, only those count.
@@ -30,14 +30,14 @@ class Evidence:
             self.recorder.record(f"{APPLIED}:{node}", "ok", APPLIED, node, None, index)
 
     def differ(self, source: str, digests: Mapping[str, NodeDigest]) -> None:
-        """Record different digests of one state."""
+        """Record that nodes have different digests at the same index."""
         for node, digest in digests.items():
             self.recorder.record(
                 f"{DIGEST}:{node}", "ok", DIGEST, node, source, {"at": digest.at, "digest": digest.digest}
             )
 
     def close(self) -> None:
-        """Record the counts."""
+        """Record how many digests of each node matched another node's."""
         if self.agreements:
             self.recorder.record(RUN, "ok", COMPARED, None, None, dict(self.agreements))
 

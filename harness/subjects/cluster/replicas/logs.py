@@ -18,7 +18,7 @@ from kingslayer.history.op import ELECTED
 
 PERIOD_S: Final = 0.5
 INDEXES_MAX: Final = 200_000
-"""A node that is further behind the others is not compared with them."""
+"""How many indexes are remembered. A node that lags by more is not compared."""
 INSTALLED: Final = re.compile(
     r"(?i)\b(?:installed|restored|applied|loaded) (?:[a-z]+ ){0,3}snapshot\b|\bsnapshot (?:installed|restored)\b"
 )
@@ -43,7 +43,7 @@ class LoggedDigests:
         self._latest: dict[str, int] = {}
 
     def add(self, node: str, index: int, digest: str) -> None:
-        """Compare one line with the first one for its index."""
+        """Compare a logged digest with the first digest that any node logged for the same index."""
         is_repeated, self._latest[node] = self._latest.get(node) == index, index
         other, expected = self._first.setdefault(index, (node, digest))
         if len(self._first) > INDEXES_MAX:
@@ -62,7 +62,10 @@ class LoggedDigests:
                 self._evidence.differ(LOGGED, both)
 
     def _may_be_cut(self, index: int, *nodes: str) -> bool:
-        """Either line may be the cut one, so each node's differences are counted against all restarts."""
+        """Count a mismatch of `nodes[0]`, and return whether a truncated log line could explain it.
+
+        Either node's line may be truncated, so a node is allowed one mismatch per restart in the whole cluster.
+        """
         self._doubted[nodes[0]].add(index)
         return any(map(self._restarts, nodes)) and len(self._doubted[nodes[0]]) <= sum(
             map(self._restarts, self._latest)
@@ -70,7 +73,7 @@ class LoggedDigests:
 
 
 class ReplicaLogs:
-    """Reads the logs of a cluster, and records what they prove.
+    """Tails the nodes' logs: compares logged digests, records elections, and counts snapshot installs.
 
     Attributes:
         installs, installed_s: by node, how many lines tell of an installed snapshot, and when the last one was read.

@@ -1,4 +1,4 @@
-"""Asks the nodes for their digests while the clients work, before a snapshot can erase a difference.
+"""Compares the nodes' digests during the run, because a later snapshot could overwrite diverged data.
 
 A server may read its index and its data at different moments. So a difference counts only if the nodes repeat it
 several times while the clients are stopped.
@@ -21,7 +21,7 @@ from kingslayer.history.op import DIGEST, freeze
 PERIOD_S: Final = 1.0
 PERIOD_MAX_S: Final = 10.0
 COST_SHARE: Final = 0.02
-"""If digests are expensive, the period grows until the nodes spend about this share of it on them."""
+"""If digests are expensive, the period grows until the nodes spend about this fraction of their time on them."""
 ANSWER_S: Final = 0.5
 LAG_S: Final = 0.04
 """The time that followers get to reach the state of the node that was asked first."""
@@ -74,7 +74,7 @@ class DigestPoller:
         ((first, newest),) = found.items()
         await asyncio.sleep(LAG_S)
         found |= await self.ask(others, newest.at)
-        if len(_by_state(found)) > 1:  # these nodes cannot go back to a state, so they must stand still
+        if len(_by_state(found)) > 1:  # the nodes answered at different indexes: stop the clients and ask again
             found = await self._settled(found)
             for name, digest in found.items():
                 self._evidence.applied(name, digest.at)

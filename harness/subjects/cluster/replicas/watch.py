@@ -27,14 +27,14 @@ BOUND_S: Final = 25.0
 """How long a replica may make no progress, besides the longest fault. Leaders back off for ten seconds and more."""
 BOUND_FAILOVERS: Final = 10
 _BESIDE_REGISTERS: Final = ("set", "append", "task-claim", "queue")
-"""The workloads without a canary that cannot see the write of a register."""
+"""Workloads without a canary, whose checks an extra register write does not disturb."""
 
 
 class ReplicaWatch:
-    """Compares the replicas throughout a run, and waits for them whenever the clients are stopped after a heal.
+    """Compares the replicas throughout a run, and checks that they catch up while the clients are stopped.
 
     Args:
-        canary: of the workload. It is the one write that a replica may need to catch up.
+        canary: the workload's canary. It is stored if a lagging replica needs one more write to catch up.
 
     Attributes:
         has_found: a replica is stuck.
@@ -57,7 +57,7 @@ class ReplicaWatch:
         self._has_indexes = self.has_found = False
 
     async def jobs(self, *, has_idle: bool) -> list[Job]:
-        """Return the jobs that run beside the clients. `has_idle` says whether a fault stops those."""
+        """Return the background jobs. `has_idle` says whether the schedule has the fault `idle`."""
         cluster, jobs = self._cluster, []
         if len(cluster.names) > 1:
             if cluster.has_status and (cluster.has_digest or cluster.info.is_described):
@@ -122,7 +122,10 @@ class ReplicaWatch:
         }
 
     async def _indexes(self) -> dict[str, int]:
-        """A log may be buffered, and a sparse digest may be old, so neither says how far a node has come."""
+        """Return each node's applied index, from its status or else its digest.
+
+        Logs and sparse digests are not used, because they may lag behind the node.
+        """
         if self._evidence.has_indexes:
             return await self._status_indexes()
         if not self._cluster.has_digest or self._cluster.info.sparse_digests:
