@@ -19,7 +19,7 @@ VERIFY_S: Final = 0.02
 
 
 class IdleParams(Params, frozen=True):
-    """It has no parameters."""
+    """Parameters of the idle fault. Every family needs such a struct, even an empty one."""
 
 
 class Idle:

@@ -1,8 +1,8 @@
 """Lag: a server is paused until it is far behind, and meets a crash point while it catches up.
 
-A catch-up has code that nothing else reaches, such as the installation of a snapshot. Sites are counted from the
-first one that the other servers did not visit while they kept up; without one, any site is hit in the end. The heal
-restarts the server, whatever the action was: only then does it show what it has stored.
+A catch-up runs code that nothing else reaches, such as the installation of a snapshot. To hit that code, the fault
+waits for a file operation that the healthy servers did not perform during the pause, and counts `nth` from there. If
+no such operation occurs, it strikes at any site. The heal always restarts the server, to reveal what it has on disk.
 """
 
 from __future__ import annotations

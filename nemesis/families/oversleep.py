@@ -162,7 +162,7 @@ class Oversleep:
     async def _replace_leader(self) -> None:
         """Isolate the leader until another node leads, then wait for it to learn of its successor.
 
-        It may never learn that while its thread is held.
+        The second wait may time out, because the old leader may need the held thread to notice the election.
         """
         within_s, self._is_cut = self._params.within_s, True
         await self._partition.inject()
