@@ -67,12 +67,12 @@ class Divergence:
             elif (fault := _excuse(history, op)) is not None:
                 excuses.add(fault)
             else:
-                during[op.key, freeze(op.value["at"])][op.node] = op
+                during[freeze([op.key, op.value["at"]])][op.node] = op
         states: dict[Any, list[Op]] = defaultdict(list)
         for op in last.values():
             states[freeze(op.value["at"])].append(op)
         early = [told for by_node in during.values() if _differs(told := [*by_node.values()])]
-        early.sort(key=lambda told: (0, told[0].value["at"]) if told[0].key == LOGGED else (1, told[0].time))
+        early.sort(key=lambda told: _earliness(told[0]))
         different = early[:1] or [told for told in states.values() if _differs(told)]
         why = "replicas differed while a fault held a server, or after damage to its files"
         excused = [checks.excused(self.name, why, sorted(excuses))] if excuses else []
@@ -106,6 +106,11 @@ class Divergence:
         gaps = [checks.gap(self.name, f"not all replicas were compared: {left_out}")] if left_out else []
         early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
         return [checks.passed(self.name, replicas=len(compared), **early), *gaps]
+
+
+def _earliness(op: Op) -> tuple[int, int]:
+    """Sort logged digests by their index, and before those that were asked for."""
+    return (0, op.value["at"]) if op.key == LOGGED and type(op.value["at"]) is int else (1, op.time)
 
 
 def _differs(told: list[Op]) -> bool:

@@ -112,9 +112,9 @@ def test_ticks_and_cards_lead_to_each_other(page: Page, server: Server, runs: Ru
     expect(page.locator("#shown")).to_contain_text("operations")
     expect(page.locator(".case:visible").first.locator(".clashes")).to_have_count(2)
     ticks = [canvas.evaluate(RED_PIXELS, [20, 1]) for canvas in page.locator("canvas").all()]
-    assert [bool(each) for each in ticks] == [True] * 4
+    assert [bool(each) for each in ticks] == [True] * 5
     assert page.locator("canvas").first.evaluate(RED_PIXELS, [27, 300]), "the guilty operations are red"
-    page.locator("#plot-rate canvas").click(position={"x": ticks[2][-1] - 1, "y": 20})
+    page.locator("#plot-rate canvas").click(position={"x": ticks[3][-1] - 1, "y": 20})
     page.wait_for_url(re.compile("(from|to)=.*anomaly="))
     expect(page.locator(f"#anomaly-{re.findall('anomaly=([0-9]+)', page.url)[0]} .guilty")).to_be_in_viewport(
         ratio=0.99
