@@ -82,11 +82,9 @@ class Availability:
                 f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
                 f"from {begin} to {end}"
             )
-            if (
-                self.is_promised
-                and len(failed) >= TRIES_MIN
-                and _is_proved(history, begin_ns, end_ns, majority, failed)
-            ):
+            if len(failed) < TRIES_MIN:
+                notes.append(f"from {begin} to {end}, the clients tried too few changes to judge the availability")
+            elif self.is_promised and _is_proved(history, begin_ns, end_ns, majority, failed):
                 found.append(
                     Finding(
                         "outage", what, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up."
