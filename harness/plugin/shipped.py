@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.night.published import explanation
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
@@ -22,6 +23,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import alarms_end
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options
 from kingslayer.harness.subjects.cluster.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.cluster.scenario import suited
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import FAMILIES
@@ -31,8 +33,8 @@ from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
-RATE: Final = 250.0
-"""Operations a second, unless the user sets a rate. At this rate, two cores sustain several clusters."""
+RATE: Final = 100.0
+"""Operations a second, unless the user sets a rate. Three times as many find hardly more deliberate bugs."""
 STRETCH: Final = 4
 LONGER: Final = 3
 """A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
@@ -101,6 +103,8 @@ class RunShipped(RunWorkload):
             config = replace(longer, adapts=config.adapts)
         if "rate" in config.adapts:
             config = replace(config, rate=min(config.rate, RATE))
+        if self._may_miss(config) and not scenario_in(config.nemesis):  # failpoints and lags need frequent snapshots
+            config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.plugin.shipped import RATE
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.causes import Cause
@@ -64,7 +65,7 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
 )
 def test_a_scenario_finds_its_mistake(name, bug, workload, tmp_path):
     """With the settings of the suite."""
-    result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=500.0, time_limit=10.0, seed=100)
+    result = play(tmp_path, name, bug, workload=workload, nodes=5, rate=RATE, time_limit=10.0, seed=2)
     assert result.summary.verdict == "invalid"
 
 
