@@ -35,6 +35,8 @@ DENSE: Final = {"hot_keys": "6"}
 """Options for the workloads that have them."""
 RATE: Final = 100.0
 """Operations a second, unless the user sets a rate. Three times as many find hardly more deliberate bugs."""
+MIX_S_MIN: Final = 8.0
+"""Enough for three faults, with time for the cluster to recover between them."""
 STRETCH: Final = 4
 LONGER: Final = 3
 """A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
@@ -98,12 +100,14 @@ class RunShipped(RunWorkload):
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         config = super()._configure(values)
-        if "time_limit" in config.adapts and (needed_s := len(config.nemesis) * FAULT_S_MIN) > config.time_limit_s:
-            longer = super()._configure({**values, "time_limit": needed_s})  # few workloads share all the families
-            config = replace(longer, adapts=config.adapts)
+        scenario = scenario_in(config.nemesis)
+        if "time_limit" in config.adapts:
+            needed_s = scenario.facts.suite_s if scenario else max(MIX_S_MIN, len(config.nemesis) * FAULT_S_MIN)
+            timed = super()._configure({**values, "time_limit": needed_s or config.time_limit_s})
+            config = replace(timed, adapts=config.adapts)
         if "rate" in config.adapts:
-            config = replace(config, rate=min(config.rate, RATE))
-        if self._may_miss(config) and not scenario_in(config.nemesis):  # failpoints and lags need frequent snapshots
+            config = replace(config, rate=min(config.rate, (scenario.facts.suite_rate if scenario else 0) or RATE))
+        if self._may_miss(config) and not scenario:  # failpoints and lags need frequent snapshots
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         offered = workloads.find(config.workload)({}).options
         return replace(config, options={name: DENSE[name] for name in DENSE if name in offered} | config.options)

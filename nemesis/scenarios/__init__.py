@@ -46,6 +46,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     optional_line: bool = False
     episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     suite: bool = True
+    suite_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    suite_rate: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     even: bool = False
     small: bool = True
     in_seconds: bool = False
