@@ -31,7 +31,7 @@ NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EACH: Final = ("each_workload", "each_nemesis")
 """A test with both of these arguments runs once for each workload of the system."""
 SCENARIO: Final = ("each_workload", "each_scenario")
-"""A test with both of these arguments runs once for each scenario and each workload that can see its mistake."""
+"""A test with both of these arguments runs once for each scenario and each workload that can detect its bug."""
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
 _PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
@@ -108,7 +108,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Tell the checks of libraries how this test is named in the folder in which pytest was started."""
+    """Set KINGSLAYER_TEST to the test's id, relative to the working directory, for the commands that replay it."""
     path = os.path.relpath(item.path, item.config.invocation_params.dir)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("KINGSLAYER_TEST", path + "".join(item.nodeid.partition("::")[1:]).replace("\0", ""))
@@ -125,8 +125,14 @@ def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.Tes
 
 
 @pytest.fixture(scope="session")
-def cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
+def cluster(_kingslayer_cluster: StandingCluster) -> StandingCluster:
     """The cluster of `--cluster=N`. Its machines start at the first use and serve all tests of the session."""
+    return _kingslayer_cluster
+
+
+@pytest.fixture(scope="session")
+def _kingslayer_cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
+    """The plugin uses this name, because a project may have an unrelated fixture named `cluster`."""
     session = pytestconfig.stash.get(_SESSION, None)
     if session is None:
         pytest.skip(NEEDED)
@@ -154,12 +160,12 @@ def kube_apiserver(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPat
 
 
 @pytest.fixture
-def maelstrom(pytestconfig: pytest.Config) -> Callable[..., Any]:
+def maelstrom(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Callable[..., Any]:
     """A function that tests a program that speaks Maelstrom's protocol, and raises unless the run is valid."""
     from kingslayer.harness.plugin.programs import Maelstrom
 
     time_limit, seed = (options.value(pytestconfig, flag) for flag in ("--cluster-time-limit", "--cluster-seed"))
-    return Maelstrom(options.store(pytestconfig), time_limit=time_limit, seed=seed)
+    return Maelstrom(options.store(pytestconfig), request.session, time_limit=time_limit, seed=seed)
 
 
 @pytest.fixture
@@ -168,12 +174,13 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     config: pytest.Config = request.config
     if (session := config.stash.get(_SESSION, None)) is None:
         return functools.partial(_without_cluster, request)
+    from kingslayer.harness.plugin.collection import start_cluster, uses_fixture
     from kingslayer.harness.plugin.shipped import is_shipped
 
     if is_shipped(request.node):
         return config.stash[_PACING].runner(request)
-    if session.has_machines or "cluster" in request.fixturenames:
-        request.getfixturevalue("cluster")
+    if session.has_machines or uses_fixture(request.node, "cluster"):
+        start_cluster(request)
     return session.runner(request.node)
 
 

@@ -1,7 +1,8 @@
-"""Which tests a session with `--cluster` has, and the rule that one of them must test the cluster."""
+"""Collects the tests of a session with `--cluster`, and fails the session if none of them tests the cluster."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator
 from pathlib import Path
 from typing import Any, Final
@@ -26,14 +27,41 @@ def _fixtures(item: pytest.Item) -> set[str]:
 
 
 def reports_results(config: pytest.Config) -> bool:
-    """Return whether this process gets the results of tests: it is not a worker of xdist, and does not only list."""
+    """Return whether this process gets the results of tests: it is not an xdist worker, and tests really run."""
     modes = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test", "cacheshow")
     return not (hasattr(config, "workerinput") or any(getattr(config.option, mode, False) for mode in modes))
 
 
 def needs_cluster(item: pytest.Item) -> bool:
     """Return whether a test has a fixture that uses the cluster."""
-    return not _fixtures(item).isdisjoint(("cluster", "run_workload"))
+    return uses_fixture(item, "cluster") or uses_fixture(item, "run_workload")
+
+
+def uses_fixture(item: pytest.Item, name: str) -> bool:
+    """Return whether a test uses kingslayer's fixture of this name."""
+    return name in _fixtures(item) and _is_ours(item, name)
+
+
+def _is_ours(item: pytest.Item, name: str) -> bool:
+    """Return whether a name means kingslayer's fixture, or a wrapper around it, and not the project's own thing."""
+    info = getattr(item, "_fixtureinfo", None)
+    resolved = info.name2fixturedefs.get(name) if info else None
+    node: Any = item if pytest.version_tuple >= (8, 1) else item.nodeid
+    for definition in reversed(resolved or item.session._fixturemanager.getfixturedefs(name, node) or ()):  # noqa: SLF001 - pytest has no public way
+        if name not in definition.argnames:
+            return bool(definition.func.__module__ == __package__)
+    return False
+
+
+def is_overridden(item: pytest.Item, name: str) -> bool:
+    """Return whether the project wraps or replaces a fixture that a test uses."""
+    info = getattr(item, "_fixtureinfo", None)
+    return info is not None and len(info.name2fixturedefs.get(name, ())) > 1
+
+
+def start_cluster(request: pytest.FixtureRequest) -> None:
+    """Start the shared cluster. If the project wraps the fixture `cluster`, its wrapper runs too."""
+    request.getfixturevalue("cluster" if _is_ours(request.node, "cluster") else "_kingslayer_cluster")
 
 
 def _suite_module(parent: pytest.Collector, path: Path) -> pytest.Module:
@@ -50,7 +78,7 @@ class Collection:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_pycollect_makemodule(self, module_path: Path, parent: pytest.Collector) -> pytest.Module | None:
-        """Name the suite."""
+        """Give the suite the same id wherever it is installed."""
         return _suite_module(parent, module_path) if is_suite(module_path) else None
 
     @pytest.hookimpl(tryfirst=True)
@@ -68,6 +96,8 @@ class Collection:
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
         if not self._cluster.has_scenarios:
             items[:] = [item for item in items if "each_scenario" not in _fixtures(item)]
+        if prefixes := session.config.option.deselect:  # earlier releases began the suite's ids with a path, or nothing
+            prefixes += [re.sub(r"^(.*workloads/suite\.py|(?=::))", suite.__name__, prefix) for prefix in prefixes]
         return (yield)
 
     def _lacks_suite(self, session: pytest.Session, items: list[pytest.Item]) -> bool:
@@ -102,7 +132,7 @@ class NeverEmpty:
 
     def __init__(self, cluster: ClusterSession) -> None:
         self._cluster = cluster
-        self._was_up = self._has_tested = self._has_failed = False
+        self._was_up = self._was_needed = self._has_tested = self._has_failed = False
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
@@ -114,11 +144,12 @@ class NeverEmpty:
         """Mark the report of a test that has used the cluster. pytest-xdist sends the mark to its controller."""
         report = yield
         has_asked = self._cluster.is_up and not self._was_up and not needs_cluster(item)
-        vars(report)["has_used_cluster"] = has_asked or "cluster" in _fixtures(item)
+        vars(report)["has_used_cluster"] = has_asked or uses_fixture(item, "cluster")
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Note a test that has tested something."""
+        """Record whether a test got a verdict or used the cluster."""
+        self._was_needed |= getattr(report, "needs_cluster", False)
         has_run = report.when == "call" and (not report.skipped or hasattr(report, "wasxfail"))
         verdicts = {run.verdict for run in runs_of(report.user_properties)}
         if verdicts - {"unknown", "error"} or (has_run and (verdicts or getattr(report, "has_used_cluster", False))):
@@ -126,13 +157,15 @@ class NeverEmpty:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Change the exit code."""
+        """Fail the session. With `--cluster` in the ini file's `addopts`, unit tests may still run alone."""
+        if not (self._was_needed or options.is_typed(session.config)):
+            return
         if session.exitstatus == pytest.ExitCode.OK and not self._has_tested and reports_results(session.config):
             session.exitstatus, self._has_failed = pytest.ExitCode.TESTS_FAILED, True
 
     @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Say what to type."""
+        """Print the command that runs the suite."""
         if self._has_failed:
             config = self._cluster.config
             words = ["--pyargs", suite.__name__, f"--cluster={config.nodes}", f"--cluster-system={config.system}"]

@@ -20,7 +20,7 @@ from kingslayer.options.settings_files import describes_workers
 
 
 def has_workers(config: pytest.Config) -> bool:
-    """Return whether the session's system is a description with workers. Whoever reads a wrong file next tells why."""
+    """Return whether the session's system is a description with workers. An invalid file is reported later."""
     with suppress(HarnessError):
         return describes_workers(options.system(config))
     return False

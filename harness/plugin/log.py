@@ -15,7 +15,7 @@ class Log:
     _logger = logging.getLogger("kingslayer")
 
     def phase(self, text: str) -> None:
-        """Log what begins now."""
+        """Log the start of a phase."""
         self._logger.info(inert(visible(text)))
 
     def progress(self, progress: Progress) -> None:

@@ -62,7 +62,7 @@ def declare(parser: pytest.Parser) -> None:
 
 
 def taken(error: Exception) -> pytest.UsageError:
-    """Return the error for an option that somebody else has declared, too."""
+    """Return the error for an option that a conftest or another plugin also declares."""
     return pytest.UsageError(
         f"a conftest or another plugin defines an option that kingslayer defines, too: {error}\n"
         "  hint: rename that option, or run pytest with -p no:kingslayer"
@@ -101,6 +101,15 @@ def is_on(config: pytest.Config, flag: str) -> bool:
     return bool(config.getoption(flag) or config.getini(_ini_name(flag)))
 
 
+def is_typed(config: pytest.Config) -> bool:
+    """Return whether `--cluster` was given for this session, and not for all sessions in the ini file."""
+    typed, usual = (
+        any(str(word).partition("=")[0] == "--cluster" for word in words)
+        for words in (config.invocation_params.args, config.getini("addopts"))
+    )
+    return bool(config.option.cluster) and (typed or not usual)
+
+
 def store(config: pytest.Config) -> Path:
     """Return the store's path. In an ini file it is relative to pytest's root folder."""
     base = config.rootpath if config.getoption("--cluster-store") is None else config.invocation_params.dir
@@ -108,7 +117,7 @@ def store(config: pytest.Config) -> Path:
 
 
 def system(config: pytest.Config) -> str:
-    """Return the system of the session, as the user typed it. In an ini file, a path begins in pytest's root."""
+    """Return the system of the session, as the user typed it. In an ini file, a path is relative to rootdir."""
     typed = config.getoption("--cluster-system")
     if typed is None and config.getini("cluster_system") is None and Path(DESCRIPTION).exists():
         return DESCRIPTION
@@ -120,7 +129,7 @@ def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, A
     """Return the values that the session gives to the options of its runs, by key.
 
     Raises:
-        UsageError: one is wrong.
+        UsageError: a value is wrong.
     """
     from kingslayer.harness.subjects.cluster.configure import read_options
 

@@ -1,11 +1,11 @@
-"""When the tests of the shipped suite run: side by side, within the time budget, and again with further seeds."""
+"""Schedules the tests of the built-in suite: side by side, within the time budget, and again with further seeds."""
 
 from __future__ import annotations
 
 import itertools
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 import pytest
@@ -16,6 +16,7 @@ from kingslayer.harness.batch.hunt.headroom import can_look
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.cases import BEST_FIRST
+from kingslayer.harness.plugin.collection import is_overridden, start_cluster
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
@@ -25,7 +26,7 @@ from kingslayer.harness.subjects.cluster.recovery import is_virtual
 from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0
-"""About how long a real run takes. None begins later than this before the end of the budget."""
+"""The typical duration of a real run. No run starts when less than this is left of the budget."""
 
 
 def _is_case(item: pytest.Item) -> bool:
@@ -65,6 +66,7 @@ class Pacing:
         self._has_begun = False
         self._ahead: SideBySide | None = None
         self._awaiting: list[pytest.Item] = []
+        self._failed_seeds: dict[str, int] = {}
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
@@ -77,6 +79,8 @@ class Pacing:
 
             name, parent = test_further_seeds.__name__, cases[0].parent
             session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
+            if session.config.pluginmanager.has_plugin("timeout"):  # the budget limits this test
+                session.items[-1].add_marker(pytest.mark.timeout(0))
 
     def runner(self, request: pytest.FixtureRequest) -> RunShipped:
         """Return the runner of a test, or skip the test if the time is over. The first test always runs."""
@@ -86,6 +90,14 @@ class Pacing:
                 pytest.skip(OVER_BUDGET)
             self._begin(request, [*itertools.takewhile(_is_case, items[items.index(item) :])], 0)
         return self._runner(item, item, 0)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Add the cases that failed with a further seed to the report, for `--lf`. xdist passes the report on."""
+        report = yield
+        if self._failed_seeds:
+            vars(report)["failed_seeds"], self._failed_seeds = self._failed_seeds, {}
+        return report
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_teardown(self, item: pytest.Item) -> None:
@@ -104,25 +116,26 @@ class Pacing:
         return time.monotonic() >= self._until_s
 
     def _begin(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], further: int) -> None:
-        """Start the runs of these cases in the background, or else the one cluster that they share."""
+        """Start the runs of these cases in the background. If they run one at a time, start the shared cluster."""
         self._end(request.session)
         self._has_begun = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
-        if self._jobs != 1 and len(cases) > 1:
+        # A project's wrapper of `run_workload` may change the arguments, so those runs cannot start ahead.
+        if self._jobs != 1 and len(cases) > 1 and not is_overridden(cases[0], "run_workload"):
             configs = [self._runner(case, case, further).planned(*self._arguments(case, further)) for case in cases]
             again = self._runner(cases[0], cases[0], 0).second_attempt
             until_s = max(self._until_s, time.monotonic() + 1)
             self._ahead = SideBySide(configs, self._store, self._cluster.parts, self._jobs, until_s, again)
             self._awaiting = cases
         elif cases and self._cluster.has_machines:
-            request.getfixturevalue("cluster")
+            start_cluster(request)
 
     def _end(self, session: pytest.Session) -> None:
         ahead, self._ahead, self._awaiting = self._ahead, None, []
         if ahead:
-            if ahead.executor.is_stopped:
-                session.shouldstop = "stopped early"
             ahead.close()
+            if ahead.executor.has_signal:
+                session.shouldstop = "stopped by a signal"
 
     def _runner(self, item: pytest.Item, case: pytest.Item, further: int) -> RunShipped:
         runner = self._cluster.suite_runner(item, case.nodeid, further)
@@ -142,29 +155,43 @@ class Pacing:
         """Repeat the cases as sessions with the next seeds would. In the end, raise the worst failure."""
         __tracebackhide__ = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
-        session, further = request.session, 0
-        failures: list[Exception] = []
-        while cases and not (self._is_late() or session.shouldstop):
-            self._begin(request, cases, further := further + 1)
-            for case in cases:
-                if self._ahead or not (self._is_late() or session.shouldstop):
-                    failures += self._repeat(request.node, case, further)
-            self._end(session)
+        failures: list[BaseException] = []
+        try:
+            for failure in itertools.islice(self._rounds(request, cases), request.config.option.maxfail or None):
+                failures.append(failure)  # one by one, so that Ctrl-C loses none
+        except KeyboardInterrupt:
+            request.session.shouldstop = "stopped by a signal"
+        finally:
+            self._end(request.session)
         if failures:
-            raise max(failures, key=lambda failure: isinstance(failure, AnomalyFound))
+            raise max(failures, key=lambda failure: isinstance(failure, AnomalyFound | pytest.fail.Exception))
         if not any(run.verdict == "valid" for run in runs_of(request.node.user_properties)):
             pytest.skip("no further seed gave a valid run")
 
-    def _repeat(self, item: pytest.Item, case: pytest.Item, further: int) -> list[Exception]:
+    def _rounds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> Iterator[BaseException]:
+        """Run the cases with one seed after another, and yield the failures. Give up if no run of a round works."""
+        session, item, further = request.session, request.node, 0
+        while not (self._is_late() or session.shouldstop):
+            reported = len(item.user_properties)
+            self._begin(request, cases, further := further + 1)
+            for case in cases:
+                if self._ahead or not (self._is_late() or session.shouldstop):
+                    yield from self._repeat(item, case, further)
+            self._end(session)
+            if all(run.verdict == "error" for run in runs_of(item.user_properties[reported:])):
+                return
+
+    def _repeat(self, item: pytest.Item, case: pytest.Item, further: int) -> list[BaseException]:
         """Run one case, and return its failure. A valid run is deleted, or a night would fill the disk."""
         __tracebackhide__ = True
         workload, nemesis = self._arguments(case, further)
         try:
             result = self._runner(item, case, further)(workload, nemesis=nemesis)
-        except (AnomalyFound, Inconclusive, HarnessError) as failure:
-            return [failure.with_traceback(None)]
         except (pytest.skip.Exception, pytest.xfail.Exception):
             return []
+        except (AnomalyFound, Inconclusive, HarnessError, pytest.fail.Exception) as failure:
+            self._failed_seeds.setdefault(case.nodeid, self._cluster.seed_of(case.nodeid) + further)
+            return [failure.with_traceback(None)]
         Outcome(result.record.config, result.summary).without_files()
         deleted = str(result.folder.path)
         item.user_properties[:] = [(name, "" if value == deleted else value) for name, value in item.user_properties]

@@ -20,11 +20,12 @@ class Maelstrom:
 
     Args:
         store: the folder that keeps the runs.
+        session: after Ctrl-C, it stops once the test is reported. Without a session, pytest exits at once.
         defaults: values of options that a call leaves out.
     """
 
-    def __init__(self, store: Path, **defaults: Any) -> None:
-        self._store, self._defaults = store, defaults
+    def __init__(self, store: Path, session: pytest.Session | None = None, /, **defaults: Any) -> None:
+        self._store, self._session, self._defaults = store, session, defaults
 
     def __call__(
         self, program: str | Path, *args: str, nodes: int | str | None = None, **flags: Any
@@ -47,8 +48,14 @@ class Maelstrom:
         try:
             result = run(Options.parse(given), self._store, Log())
         except Interrupted as error:
-            pytest.exit(error.message, returncode=pytest.ExitCode.INTERRUPTED)
+            self._stop_session(error.message)
+            pytest.skip(error.message)
         except HarnessError as error:
             raise error.with_traceback(None) from None  # our frames would hide the message
-        require_valid(result, "")
+        require_valid(result, "", self._stop_session)
         return result
+
+    def _stop_session(self, why: str) -> None:
+        if self._session is None:
+            pytest.exit(why, returncode=pytest.ExitCode.INTERRUPTED)
+        self._session.shouldstop = why

@@ -40,11 +40,11 @@ class RunWorkload:
     """Runs workloads for one test. Call it as often as the test needs.
 
     Args:
-        config: from which every run starts.
+        config: the defaults of every run.
         item: the test.
         store: the folder that keeps simulated runs.
-        cluster: of the session; None without `--cluster`.
-        given: options of the command line that the line to replay a test repeats.
+        cluster: the shared cluster; None without `--cluster`.
+        given: the command-line options to include in the replay command.
         interval_s: the value of `--cluster-interval`, if it was given.
     """
 
@@ -210,11 +210,7 @@ def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
 vars(RunWorkload.__call__)["__signature__"] = _with_keywords(inspect.signature(RunWorkload.__call__))  # for help()
 
 
-def _exit(why: str) -> None:
-    pytest.exit(why, returncode=pytest.ExitCode.INTERRUPTED)
-
-
-def require_valid(result: Result, replay: str, stop_session: Callable[[str], None] = _exit) -> None:
+def require_valid(result: Result, replay: str, stop_session: Callable[[str], None]) -> None:
     """Fail the test unless the run is valid. `replay` is the command that replays the test, or ""."""
     __tracebackhide__ = True
     message = verdict_text(result, replay)

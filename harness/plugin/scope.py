@@ -1,4 +1,4 @@
-"""What the suite could test on a system, and the lines that would let it test more of a described one."""
+"""Lists what the suite can test on a system, and suggests additions to its description."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OF_REPLICAS: Final[Mapping[type, Addition]] = {
         "reference-description",
     ),
 }
-"""By the capability that they give, the most useful first."""
+"""The suggested addition for each missing capability, the most useful first."""
 OF_FACETS: Final = {
     "lock": Addition(
         "If the server has locks, the workload `lock` checks that one client at a time holds each.",

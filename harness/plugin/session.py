@@ -59,7 +59,7 @@ class Downloads(logging.Handler):
     @classmethod
     @functools.cache
     def show(cls) -> None:
-        """Begin to print, once in a process."""
+        """Install the handler, once per process."""
         logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
         for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
             logging.getLogger(name).addHandler(cls())
@@ -76,7 +76,7 @@ class ClusterSession:
         session: the system and the backend.
         config: the configuration from which every run starts.
         store: the folder that keeps the runs.
-        values: of the options that were given, by key. Without "nemesis", the suite uses every possible family
+        values: the options that the user gave, by key. Without "nemesis", the suite uses every possible family
             that the system survives.
         matrix: whether each workload runs under each family alone.
     """
@@ -97,6 +97,7 @@ class ClusterSession:
         self.is_up = False
         self._seeds: dict[str, int] = {}
         self._failed: dict[str, int] = {}
+        self._last_failed: dict[str, bool] = {}
         missing = session.left_out(self.config)
         possible = [name for name in nemesis.FAMILIES if name not in missing]
         survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
@@ -170,7 +171,7 @@ class ClusterSession:
         return self._seeds.get(test, self.config.seed)
 
     def cases(self, test: str = "", further: int = 0) -> cases.Cases:
-        """Return the cases of the test with this id, which runs for each workload. `further` is added to the seed."""
+        """Return the parameters for a test that takes `each_nemesis`. `further` is added to the seed."""
         names = self._workloads
         if self._matrix:
             return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
@@ -227,25 +228,30 @@ class ClusterSession:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
-        """Give tests that are repeated because they failed the seeds with which they failed."""
+        """With `--lf`, `--ff` or `--stepwise`, give each failed test the seed with which it failed."""
         config = session.config
         if (cache := getattr(config, "cache", None)) is None:
             return
         self._failed = cache.get(_SEEDS, {})
+        self._last_failed = getattr(config.pluginmanager.get_plugin("lfplugin"), "lastfailed", {})
         repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
         if repeats and self._failed and options.value(config, "--cluster-seed") is None:
             self._seeds, latest = dict(self._failed), [*self._failed.values()][-1]
-            self.config, self._asked = replace(self.config, seed=latest), replace(self._asked, seed=latest)
+            if config.option.lf:  # with --ff, the other tests still get new faults
+                self.config, self._asked = replace(self.config, seed=latest), replace(self._asked, seed=latest)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Note the seed of a failed test."""
-        if report.when == "call" and not report.skipped:
+        """Record the seed of a failed test. For `--lf`, a failure with a further seed belongs to its original case."""
+        if seeds := getattr(report, "failed_seeds", None):
+            self._failed = seeds | self._failed
+            self._last_failed.update(dict.fromkeys(seeds, True))
+        elif report.when == "call" and not report.skipped:
             self._failed.pop(report.nodeid, None)
             if report.failed and runs_of(report.user_properties):
                 self._failed[report.nodeid] = self.seed_of(report.nodeid)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Store those seeds."""
+        """Store the seeds of the failed tests in pytest's cache."""
         if (cache := getattr(session.config, "cache", None)) and not hasattr(session.config, "workerinput"):
             cache.set(_SEEDS, self._failed)
 
@@ -254,8 +260,7 @@ def open_session(pytest_config: pytest.Config, seed: int | None) -> ClusterSessi
     """Choose the system and the backend, and prepare this process. The machines start later.
 
     Args:
-        pytest_config: has the options.
-        seed: that the controller of pytest-xdist has drawn; None outside of its workers.
+        seed: the seed that the controller of pytest-xdist has drawn; None outside of its workers.
 
     Raises:
         pytest.UsageError: a value is wrong.

@@ -41,6 +41,7 @@ STRETCH: Final = 4
 LONGER: Final = 3
 """A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
 UNFIT: Final = "the scenario does not fit"
+UNFIT_FAULT: Final = "the fault does not fit"
 MISSED: Final = "the scenario could not test for the bug that it targets"
 OVER_BUDGET: Final = "not run: the time of --cluster-budget was over"
 STOPPED: Final = "not run: the session was interrupted"
@@ -61,7 +62,7 @@ class RunShipped(RunWorkload):
 
     Attributes:
         test: the id of the case. It differs from the id of the running test when that test tries further seeds.
-        ahead: does the runs; None if this process does them.
+        ahead: executes the runs in the background; None if this process executes them.
     """
 
     test = ""
@@ -73,7 +74,7 @@ class RunShipped(RunWorkload):
         return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
 
     def second_attempt(self, config: RunConfig) -> RunConfig | None:
-        """Return a run with more episodes for one that missed its situation; None if it was such a run already."""
+        """Return the longer retry of a run that missed its situation; None if the run gets no further retry."""
         if config.stretch != self._config.stretch or not self._may_miss(config):
             return None
         return replace(
@@ -117,11 +118,11 @@ class RunShipped(RunWorkload):
             return super()._on_cluster(config)
         outcome = None
         try:
-            with alarms_end(lambda: ahead.executor.interrupt(config)):
+            with alarms_end(lambda: ahead.cancel(config)):
                 outcome = ahead.outcome(config)
         except pytest.fail.Exception as timeout:
             raise TimedOut(timeout, _result(outcome) if outcome and outcome.summary.store else None) from None
-        if outcome is None or (ahead.executor.is_stopped and not outcome.summary.store):
+        if outcome is None:
             raise _NotRun(STOPPED if ahead.executor.is_stopped else OVER_BUDGET)
         self._took_s = outcome.seconds
         return _result(outcome)
@@ -135,30 +136,43 @@ class RunShipped(RunWorkload):
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         __tracebackhide__ = True
-        reported = len(self._item.user_properties)
+        try:
+            return self._attempt(config, execute, replay)
+        except _NotRun as error:
+            pytest.skip(str(error))
+
+    def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
+        """Do a run, and a second one if the first misses its situation."""
+        __tracebackhide__ = True
+        reported, scenario = len(self._item.user_properties), scenario_in(config.nemesis)
         try:
             return super()._run(config, execute, replay)
-        except _NotRun as error:
-            why = str(error)
+        except _NotRun:
+            del self._item.user_properties[reported:]
+            raise
         except (ImpossibleFault, ContractError) as error:  # only the running system shows that a fault does not fit
             if not (error.family and self._may_miss(config)):
                 raise
-            why = f"{UNFIT}: {error.message.splitlines()[0]}"
+            del self._item.user_properties[reported:]
+            pytest.skip(f"{UNFIT if scenario else UNFIT_FAULT}: {error.message.splitlines()[0]}")
         except Inconclusive as error:
             if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
                 failure = str(error).splitlines()[0]
                 pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on them: {failure}")
             if error.cause is not Cause.FAULT_MISSED or not self._may_miss(config):
                 raise
-            if again := self.second_attempt(config):
-                return self._run(again, execute, replay)
-            if options.is_on(self._item.config, "--cluster-strict"):
-                raise
-            scenario = scenario_in(config.nemesis)
-            situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
-            pytest.skip(f"{MISSED}: the situation that it needs did not occur: {situation}")
-        del self._item.user_properties[reported:]
-        pytest.skip(why)
+            missed = error
+        note = ""
+        if again := self.second_attempt(config):
+            try:
+                return self._attempt(again, execute, replay)
+            except _NotRun as error:
+                missed.add_note(note := f" (the second attempt was {error})")
+        # Further seeds use up the budget by design, so their last round usually has no time for second attempts.
+        if options.is_on(self._item.config, "--cluster-strict") and self._test() == self._item.nodeid:
+            raise missed
+        situation = scenario.facts.reaches if scenario else f"the server reaches a moment for {config.nemesis[0]}"
+        pytest.skip(f"{MISSED}: the situation that it needs did not occur: {situation}{note}")
 
     def _known(self, result: Result) -> str:
         summary = result.summary
@@ -169,7 +183,7 @@ class RunShipped(RunWorkload):
 
 
 class _NotRun(Exception):
-    """A run has not begun, for this reason."""
+    """A run never started. The message is the reason for skipping its test."""
 
 
 def _result(outcome: Outcome) -> Result:

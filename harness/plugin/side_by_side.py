@@ -1,7 +1,8 @@
-"""Does the suite's runs ahead of their tests, on several clusters at a time, with the pool that hunts use."""
+"""Executes the suite's runs in the background, on several clusters at a time. Each test waits for its own run."""
 
 from __future__ import annotations
 
+import signal
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -9,11 +10,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, Self
 
+from kingslayer.api.errors import HarnessError, UsageError, problem_of
 from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import Pool
 from kingslayer.history.causes import Cause
+from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 
 POLL_S: Final = 0.05
@@ -36,6 +39,30 @@ class _Queue:
         return self.waiting.popleft()
 
 
+class _Executor(LocalExecutor):
+    """Keeps an error with the run that caused it, and remembers a signal even while the pool closes."""
+
+    def __init__(self, store: Path, jobs: int | Callable[[], int], parts: frozenset[str]) -> None:
+        super().__init__(store, jobs, reuses=True, usual_parts=parts)
+        self.has_signal = False
+        self.started: list[RunConfig] = []
+        self.cancelled: list[RunConfig] = []
+
+    def run(self, config: RunConfig) -> Outcome | None:
+        if config in self.cancelled:
+            return None
+        self.started.append(config)
+        try:
+            outcome = super().run(config)
+        except HarnessError as error:  # its faults cannot be planned
+            return Outcome(config, Summary.of_problem(problem_of(error, with_hint=True), config.seed))
+        return None if self.is_stopped and outcome and not outcome.summary.store else outcome
+
+    def stop(self, number: int = 0) -> None:
+        self.has_signal |= bool(number)
+        super().stop(number or signal.SIGINT)
+
+
 class SideBySide:
     """Runs that go on in the background until `close`. Meanwhile, Ctrl-C ends all of them early and raises nothing.
 
@@ -55,34 +82,43 @@ class SideBySide:
         second_attempt: Callable[[RunConfig], RunConfig | None],
     ) -> None:
         self._room = room = None if jobs else Headroom(cpus())
-        self.executor = LocalExecutor(
-            store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, reuses=True, usual_parts=parts
-        )
+        self.executor = _Executor(store, (lambda: min(room.slots(), JOBS_MAX)) if room else jobs, parts)
         self._second_attempt = second_attempt
+        self._planned = [*configs]
         self._outcomes: list[Outcome] = []
         self._exit = ExitStack()
         pool = self._exit.enter_context(Pool(self.executor))
         thread = self._exit.enter_context(ThreadPoolExecutor(1))
-        self._work = thread.submit(self._run_all, pool, _Queue(configs), until_s)
+        self._work = thread.submit(self._run_all, pool, _Queue(self._planned), until_s)
 
     def _run_all(self, pool: Pool, queue: _Queue, until_s: float) -> None:
         for outcome in pool.as_completed(queue, until_s):
             if self._room and outcome.had_stall():
                 self._room.stalled()
             if outcome.summary.cause is Cause.FAULT_MISSED and (again := self._second_attempt(outcome.config)):
+                self._planned.append(again)
                 queue.waiting.appendleft(again)
             self._outcomes.append(outcome)
 
     def outcome(self, config: RunConfig) -> Outcome | None:
-        """Wait for a run. Return None if a signal or the time budget has kept it from beginning."""
+        """Wait for a run. Return None if a signal, `cancel` or the time budget has kept it from starting."""
+        if config not in self._planned:
+            raise UsageError("a fixture or plugin has changed this run after it was planned", "give --cluster-jobs=1")
         while True:
             is_over = self._work.done()
             if found := [outcome for outcome in self._outcomes if outcome.config == config]:
                 return found[0]
+            if config in self.executor.cancelled and config not in self.executor.started:
+                return None
             if is_over:
                 self._work.result()
                 return None
             wait([self._work], POLL_S)
+
+    def cancel(self, config: RunConfig) -> None:
+        """End a run early, or keep it from starting."""
+        self.executor.cancelled.append(config)
+        self.executor.interrupt(config)
 
     def close(self) -> None:
         """End the remaining runs, and remove the clusters."""

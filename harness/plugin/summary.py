@@ -1,4 +1,4 @@
-"""What a session leaves behind: its page, the last lines in the terminal, and its results in GitHub Actions."""
+"""Reports the results of a session: as a page, in the terminal, and in GitHub Actions."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ class SessionSummary:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
-        """Begin, unless only the ini file asks for a cluster: such a session may have nothing but unit tests."""
-        if self._config.option.cluster:
+        """Start the page, unless only the ini file asks for a cluster: such a session may have only unit tests."""
+        if options.is_typed(self._config):
             self._begin()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -105,7 +105,7 @@ class SessionSummary:
             self._print(f"::{self._token}::")
 
     def _begin(self) -> None:
-        """Write an unfinished page, so that an older session's page never stands for a killed one."""
+        """Write an unfinished page, so that a killed session does not leave an older page as the latest."""
         if self._record or not reports_results(self._config):
             return
         cluster = self._cluster
@@ -133,7 +133,7 @@ class SessionSummary:
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
-        """A full disk must not hide pytest's own report."""
+        """Catch write errors, because a full disk must not hide pytest's own report."""
         try:
             yield
         except (OSError, HarnessError) as error:

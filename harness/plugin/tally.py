@@ -64,7 +64,7 @@ class Tally:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
-        """Take over the notes of a worker."""
+        """Add the tests that an xdist worker has deselected or not reached."""
         for test, why in getattr(node, "workeroutput", {}).get(_UNRUN, {}).items():
             self._expect([test], why)
 
@@ -75,7 +75,7 @@ class Tally:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Mark the report of a test that needs the cluster. `-v` prints the reason for a skip, so defuse that."""
+        """Mark the report of a test that needs the cluster. `-v` prints the reason for a skip, so escape that."""
         report = yield
         if needs_cluster(item):
             vars(report)["needs_cluster"] = True
@@ -121,7 +121,7 @@ class Tally:
             self.cases[test] = replace(case, state=state, why=visible(cut(why, _WHY_CHARS_MAX)))
 
     def _add_runs(self, test: str, properties: Iterable[tuple[str, object]]) -> None:
-        """A test has up to three reports, and later ones repeat the runs of earlier ones."""
+        """Add a test's new runs. Its reports for setup, call and teardown repeat the earlier runs."""
         seen = set(self.runs.get(test, ()))
         if new := [run for run in runs_of(properties) if run not in seen]:
             self.runs.setdefault(test, []).extend(new)

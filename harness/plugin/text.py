@@ -12,6 +12,7 @@ from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT, SCHEDULE
 from kingslayer.harness.subjects.cluster.scenario import SITUATION
+from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.text import explain, name_of
 from kingslayer.text.printable import visible
@@ -49,7 +50,8 @@ class RunProperties(NamedTuple):
     def line(self) -> str:
         """Return the run's line in the summary that the terminal shows."""
         faults = f"{self.faults_verified} faults verified ({self.injected or 'none'})"
-        line = f"{self.verdict.upper():7}  {self.test}  {int(self.ok_ops):,} ok, {faults}, {self.seconds} s"
+        state = "missed" if self.cause == Cause.FAULT_MISSED else self.verdict
+        line = f"{state.upper():7}  {self.test}  {int(self.ok_ops):,} ok, {faults}, {self.seconds} s"
         return visible(f"{line}  {near(Path(self.store) / REPORT)}" if self.store else line)
 
 
@@ -103,7 +105,6 @@ def verdict_text(result: Result, replay_test: str) -> str:
     """Return a failed test's message: the verdict with one witness, the report's path, and how to replay the run.
 
     Args:
-        result: of the run.
         replay_test: the command that replays the test; "" if the one that replays the run is enough.
     """
     lines = [name_of(anomaly) for anomaly in result.summary.anomalies[:1]]  # pytest's summary shows the first line
@@ -144,7 +145,7 @@ def test_command(test: str, pyargs: bool, config: RunConfig, given: Iterable[str
     Args:
         test: its id.
         pyargs: whether the id begins with a module's name instead of a path.
-        config: of the session.
+        config: the session's configuration.
         given: more options of the plugin to repeat.
     """
     words = ["pytest", *(["--pyargs"] if pyargs else []), test, f"--cluster={config.nodes}"]

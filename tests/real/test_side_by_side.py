@@ -1,14 +1,18 @@
 """The suite on several real clusters at a time, beside a repository's own tests."""
 
+import math
 import signal
 import socket
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
 
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 from tests.real.judged import COMMAND
 from tests.real.own_cache import environment
@@ -82,3 +86,47 @@ def test_no_cluster_outlives_a_killed_session(tmp_path):
         started = [Path(f"/proc/{pid}/exe") for pid in family("", -1, [process.pid])]
     assert len(started) > 4
     until_now(lambda: not any(map(Path.exists, started)), "all processes have ended", 90)
+
+
+@pytest.mark.parametrize(("strict", "result"), [((), "skipped"), (("--cluster-strict",), "failure")])
+def test_a_miss_is_reported_if_the_budget_prevents_its_second_attempt(tmp_path, strict, result):
+    """This server writes no file, so it reaches no failpoint."""
+    options = ("--cluster-budget=1s", "--cluster-time-limit=3", *strict)
+    with session(tmp_path, *options, chosen="crash-in-rare-write or function-point") as process:
+        assert process.wait() == 1
+    assert results(tmp_path)["test_scenario[crash-in-rare-write-register]"] == [result]
+    assert "the second attempt was not run" in (tmp_path / "junit.xml").read_text()
+
+
+def test_a_wrapper_of_run_workload_decides_what_runs(tmp_path):
+    """The suite cannot know its arguments ahead."""
+    wrapper = "def run_workload(run_workload): return lambda name, nemesis: run_workload(name, time_limit=2)"
+    (tmp_path / "conftest.py").write_text(f"import pytest\n@pytest.fixture\n{wrapper}")
+    with session(tmp_path) as process:
+        assert process.wait() == 0
+    assert [*results(tmp_path).values()] == [[]] * 2
+
+
+def test_a_run_that_cannot_be_planned_fails_alone(tmp_path):
+    """Each run gets its own error. Asking for a run that was never planned is an error, and not a skip."""
+    configs = [RunConfig(system="etcd", backend="netns", nemesis=(name,), seed=1) for name in ("first", "second")]
+    with closing(SideBySide(configs, tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
+        assert all(config.nemesis[0] in runs.outcome(config).why() for config in configs)
+        with pytest.raises(UsageError, match="--cluster-jobs=1"):
+            runs.outcome(RunConfig(system="etcd"))
+    assert not runs.executor.has_signal
+
+
+def test_ctrl_c_while_the_clusters_are_removed_is_remembered(tmp_path, monkeypatch):
+    """Otherwise the session would go on with further seeds."""
+    with closing(SideBySide([], tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
+        monkeypatch.setattr(runs.executor, "close", lambda: signal.raise_signal(signal.SIGINT))
+    assert runs.executor.has_signal
+
+
+def test_a_timeout_cancels_a_run_that_waits_for_a_cluster(tmp_path):
+    """The first run would last for hours."""
+    first, second = (RunConfig(system="memory", backend="memory", time_limit_s=99999, seed=seed) for seed in (1, 2))
+    with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
+        runs.cancel(second)
+        assert runs.outcome(second) is None

@@ -14,11 +14,10 @@ from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.night import formats as night
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.overview import Overview, short_id, state_of, verified
+from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import newest_session, read_record
 from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.harness.subjects.cluster.scenario import SITUATION
-from kingslayer.history.causes import Cause
 from kingslayer.options.limits import cut
 from kingslayer.reports.grid import Entry, grids
 from kingslayer.reports.pages import page
@@ -94,10 +93,9 @@ def _link(folder: Path, store: str | None) -> str:
 def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outcome, int]]:
     """Yield the grid, row, column and state of each cell in which a run counts, the run, and its faults there."""
     for case, run in overview.runs:
-        outcome, state, faults = run.outcome, state_of(case, run), verified(run.outcome)
+        outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
         system, workload, nemesis = outcome.combination
         system += ", simulated" if backend_name(outcome.config.backend) == SIMULATED else ""
-        state = "missed" if outcome.summary.cause is Cause.FAULT_MISSED else state
         if is_judged(outcome) or not run.is_scenario:
             for family, count in (faults or {"no verified fault": 0}).items():
                 yield (f"Faults: {system}", family, workload, state), outcome, count

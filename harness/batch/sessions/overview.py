@@ -87,7 +87,8 @@ class Overview:
         """Return the numbers of tests and runs."""
         states = Counter(case.state for case in self.cases)
         tests = _counted({state: states[state] for state in get_args(State) if states[state]})
-        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {_counted(self.results.verdicts)}."
+        runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
+        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {_counted(runs)}."
 
     def evidence(self) -> str:
         """Return what the judged runs add up to."""
@@ -155,6 +156,11 @@ def state_of(case: Case, run: Run) -> str:
         return "known"
     verdict = run.outcome.summary.verdict
     return "expected" if verdict == "invalid" and case.state in ("passed", "xfailed") else verdict
+
+
+def label_of(case: Case, run: Run) -> str:
+    """Return a run's state, or "missed" if it has no verdict because its situation did not occur."""
+    return "missed" if run.outcome.summary.cause is Cause.FAULT_MISSED else state_of(case, run)
 
 
 def verified(outcome: Outcome) -> Counter[str]:

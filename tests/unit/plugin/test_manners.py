@@ -13,6 +13,7 @@ from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
+from tests.source import ROOT
 from tests.unit.plugin.test_plugin_sessions import LIGHT, eventually
 
 pytest_plugins = ["pytester"]
@@ -60,6 +61,29 @@ def test_a_session_that_tested_no_cluster_fails(pytester, workers, test, code):
     assert (result.ret, f"--pyargs {SUITE}" in result.stdout.str()) == (code, bool(code))
 
 
+@pytest.mark.parametrize("own", ["@pytest.fixture\ndef cluster(): pass", "@pytest.mark.parametrize('cluster', [1])"])
+def test_a_projects_own_cluster_does_not_count(pytester, own):
+    """The suite is added, and the project's test alone does not pass the session."""
+    path = pytester.makepyfile(f"import pytest\n{own}\ndef test_own(cluster): pass")
+    assert REGISTER in collected(pytester, *MEMORY)
+    assert pytester.runpytest(*MEMORY, path).ret == 1
+
+
+@pytest.mark.parametrize(("argument", "outcome"), [("", "passed"), ("cluster", "errors")])
+def test_the_suite_calls_a_fixture_named_cluster_only_if_it_wraps_ours(pytester, argument, outcome):
+    """This one fails when it is called."""
+    pytester.makeconftest(f"import pytest\n@pytest.fixture\ndef cluster({argument}): assert False")
+    pytester.runpytest(*MEMORY, "-k", "[register]").assert_outcomes(**{outcome: 1})
+
+
+def test_unit_tests_run_alone_with_the_option_in_addopts(pytester):
+    """The session still fails if the option is typed, or if its tests of the cluster are all skipped."""
+    pytester.makeini(f"[pytest]\naddopts = {' '.join(MEMORY)}")
+    path = pytester.makepyfile(f"import pytest\n{UNIT}\ndef test_it(cluster): pytest.skip()")
+    sessions = ([f"{path}::test_unit"], [f"{path}::test_unit", "--cluster=3"], [path])
+    assert [pytester.runpytest(*words).ret for words in sessions] == [0, 1, 1]
+
+
 def test_the_core_workloads_meet_the_core_faults(pytester):
     """They are really injected, and so is a family that `all` leaves out."""
     chosen = " or ".join(f"[{name}]" for name in (*CORE_WORKLOADS, "rolling-restart"))
@@ -86,6 +110,7 @@ def test_a_missed_scenario_gets_more_episodes(pytester, strict, outcome):
     result = pytester.runpytest(*MEMORY, *options, *strict)
     first, second = (int(run.faults_verified.partition("/")[0]) for run in runs(result))
     assert (result.parseoutcomes()[outcome], result.ret, second > first) == (1, 1, True)
+    result.stdout.fnmatch_lines(["MISSED *", "*Runs in *: 2 missed."])
 
 
 def late_after(monkeypatch, count):
@@ -122,6 +147,44 @@ def test_a_long_budget_goes_to_further_seeds(pytester, monkeypatch, bug, outcome
     assert len([*pytester.path.glob("store/*/2*/run.json")]) == kept
     (again,) = runs(pytester.runpytest(*MEMORY, "--cluster-seed=9", "--pyargs", REGISTER))
     assert [run.seed == again.seed for run in runs(result)] == [False, False, True]
+
+
+def test_last_failed_repeats_the_further_seed_that_failed(pytester, monkeypatch):
+    """Here only the second run has the bug. With -x, no third run follows."""
+    late_after(monkeypatch, 5)
+    pytester.makeconftest("""
+        from kingslayer.harness.plugin import _SESSION
+
+        def pytest_runtest_protocol(item):
+            if item.name == "test_further_seeds":
+                item.config.stash[_SESSION].config.options["bug"] = "stale-reads"
+    """)
+    valid, invalid = runs(pytester.runpytest(*MEMORY, "--cluster-budget=1h", "-x", "-k", "[register]"))
+    (again,) = runs(pytester.runpytest(*UNSEEDED, "--lf"))
+    assert (valid.verdict, invalid.verdict) == ("valid", "invalid")
+    assert (again.seed, again.nemesis) == (invalid.seed, invalid.nemesis)
+
+
+def test_further_seeds_have_no_timeout_and_give_up_if_nothing_runs(pytester, monkeypatch):
+    """A project's limit for one test would end a night early, and a wrong option would fill the night."""
+    late_after(monkeypatch, 9)
+    result = pytester.runpytest(*MEMORY, "--cluster-option=keys=many", "--cluster-budget=1h", "-k", "[register]")
+    assert [run.verdict for run in runs(result)] == ["error"] * 2
+    assert result.reprec.getcalls("pytest_runtest_call")[-1].item.get_closest_marker("timeout").args == (0,)
+
+
+def test_failed_first_keeps_only_the_seeds_of_failed_tests(pytester):
+    """Otherwise --ff in addopts and one old failure would give every session the same faults."""
+    pytester.runpytest(*UNSEEDED, BUG, "--cluster-seed=123456789012", "-k", "[register]")
+    pytester.runpytest(*UNSEEDED, "--ff", "--collect-only").stdout.no_fnmatch_line("*seed 123456789012")
+
+
+@pytest.mark.parametrize("file", ["", ".venv/lib/python3.12/site-packages/kingslayer/workloads/suite.py"])
+def test_deselect_accepts_the_ids_of_earlier_releases(pytester, file):
+    """Those depended on where kingslayer was installed."""
+    ids = collected(pytester, *MEMORY)
+    result = pytester.runpytest(*MEMORY, "--collect-only", "-q", f"--deselect={file}::test_workload[register]")
+    assert {*ids} - {*result.outlines} == {REGISTER}
 
 
 @pytest.mark.parametrize("option", ["--cluster-budget=5", "--cluster-jobs=0", "--cluster-jobs=many"])
@@ -210,3 +273,20 @@ def test_a_signal_or_a_timeout_loses_no_failure(pytester, number, code):
     (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
     assert "stale read" in case.find("failure").text
     assert all((latest / name).exists() for name in ("report.html", "nodes/n1/server.log"))
+
+
+def test_ctrl_c_loses_no_failure_of_a_maelstrom_program(pytester, monkeypatch):
+    """This node gives the same id to everybody. The next test does not start."""
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/data/maelstrom"))
+    command = (sys.executable, "-c", "import tiny; tiny.serve(lambda message, body: tiny.reply(message, id=1))")
+    call = f"maelstrom(*{command}, workload='unique-ids', nodes=1, time_limit=999, rate=100)"
+    pytester.makepyfile(f"def test_ids(maelstrom): {call}\n{UNIT}")
+    with subprocess.Popen([sys.executable, "-m", "pytest", *LIGHT, "--junitxml=junit.xml"]) as process:
+        try:
+            eventually(lambda: any(path.stat().st_size > 5000 for path in pytester.path.rglob("history.jsonl")))
+            process.send_signal(signal.SIGINT)
+            assert process.wait(60) == pytest.ExitCode.INTERRUPTED
+        finally:
+            process.kill()
+    (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
+    assert "INVALID" in case.find("failure").text
