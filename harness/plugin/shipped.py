@@ -37,7 +37,7 @@ RATE: Final = 100.0
 """Operations a second, unless the user sets a rate. Three times as many find hardly more deliberate bugs."""
 MIX_S_MIN: Final = 8.0
 """Enough for three faults, with time for the cluster to recover between them."""
-STRETCH: Final = 4
+STRETCH: Final = 2
 LONGER: Final = 3
 """A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
 UNFIT: Final = "the scenario does not fit"
