@@ -25,7 +25,7 @@ OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "two-changes-at-once", "mem
 ABOUT = """## The suite
 
 A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
-The [scenarios](scenarios.md) were tuned on these bugs, with other seeds. `python -m tests.attacks.suite` measures it.
+The [scenarios](scenarios.md) were tuned on these bugs. `python -m tests.attacks.suite` measures it.
 It counts [the four bugs that no whole run finds](#coordinator) as missed, without trying them.
 
 """
