@@ -141,5 +141,6 @@ def _differ(told: list[Op]) -> Finding:
     summary = f"at {time} the nodes' data differed at the same state {show(told[0].value['at'])}: {sides}"
     if told[0].key == LOGGED:
         summary = f"the nodes' logs first differ at index {told[0].value['at']}, which was seen at {time}: {sides}"
-    rarest = min(told, key=lambda op: len(by_digest[op.value["digest"]]))
+    suspects = told[::-1] if told[0].key == LOGGED else told  # the nodes that agree with the first are not recorded
+    rarest = min(suspects, key=lambda op: len(by_digest[op.value["digest"]]))
     return Finding("divergence", summary, told, wrong=rarest, why="But another node has other data at the same point.")
