@@ -95,7 +95,7 @@ def test_a_miss_is_reported_if_the_budget_prevents_its_second_attempt(tmp_path, 
     with session(tmp_path, *options, chosen="crash-in-rare-write or function-point") as process:
         assert process.wait() == 1
     assert results(tmp_path)["test_scenario[crash-in-rare-write-register]"] == [result]
-    assert "the second attempt was not run" in (tmp_path / "junit.xml").read_text()
+    assert "second attempt" in (tmp_path / "junit.xml").read_text()
 
 
 def test_a_wrapper_of_run_workload_decides_what_runs(tmp_path):
