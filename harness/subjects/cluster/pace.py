@@ -42,6 +42,8 @@ RESTART_S: Final = 60.0
 STRETCH_S: Final = 300.0
 STRETCH_FACTOR: Final = 5
 """All waits together delay a run by at most STRETCH_S, plus this many times its time limit."""
+RELAX_S: Final = 3.0
+"""After this long without a success, clients get a generous timeout, unless the user has set one."""
 CANARY_LEAD_S: Final = 0.5
 OK_WANTED: Final = 100
 """Without a time limit from the user, clients go on until they have this many successes."""
@@ -85,8 +87,7 @@ class Pace:
 
     def begin_last_phase(self, drive: Drive) -> float:
         """Raise the operation timeout for the final phase, so that a slow cluster can answer. Return the timeout."""
-        generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self._meter.latency_s)
-        timeout_s = max(self.config.op_timeout_s, round(min(generous_s, RESTART_S), 1))
+        timeout_s = self._generous_timeout_s()
         self._is_last_phase = True
         drive.set_load(self.config.concurrency, timeout_s)
         return timeout_s
@@ -101,6 +102,7 @@ class Pace:
             shortened: called with the number of finished faults. It returns a new time limit to skip the rest.
         """
         begin_s = self._now_s()
+        self._drive = drive
         drive.observe(self._meter.note)
         if not recovery.is_virtual(self.config):
             await self._meter.fit(self.config, lambda config: self._apply(drive, config))
@@ -140,6 +142,14 @@ class Pace:
         if not self._is_last_phase:  # a short run without faults may end before its baseline does
             self.config = config
             drive.set_load(config.concurrency, config.op_timeout_s)
+
+    def _generous_timeout_s(self) -> float:
+        generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self._meter.latency_s)
+        return max(self.config.op_timeout_s, round(min(generous_s, RESTART_S), 1))
+
+    def _set_timeout(self, timeout_s: float) -> None:
+        if not self._is_last_phase:
+            self._drive.set_load(self.config.concurrency, timeout_s)
 
     async def _baseline(self) -> None:
         """Wait until clients have stored data, and each operation with a liveness check has succeeded once."""
@@ -208,10 +218,16 @@ class Pace:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s, latest = self._now_s(), self._meter.succeeded_ns
         grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
+        is_relaxed = False
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
             if (waited_s := self._now_s() - begin_s) >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
                 self._give_up(f"a successful {' or '.join(fs) or 'operation'} {when}", waited_s)
+            elif waited_s >= RELAX_S and not is_relaxed and "op_timeout" in self.config.adapts:
+                is_relaxed = True  # requests that time out can keep a queue full for ever
+                self._set_timeout(self._generous_timeout_s())
             await asyncio.sleep(POLL_S)
+        if is_relaxed:
+            self._set_timeout(self.config.op_timeout_s)
 
     def _give_up(self, what: str, waited_s: float) -> None:
         """Record that a wait timed out, and skip later waits. The run cannot be valid, but may find an anomaly."""

@@ -73,6 +73,14 @@ class LateCas(Intercepted):
         return await method(*args)
 
 
+class SlowerThanTimeout(Intercepted):
+    """It is correct. After a restart, each request takes 1.5 s."""
+
+    async def call(self, name, method, *args):
+        await asyncio.sleep(0 if self.restarted_s is None else 1.5)
+        return await method(*args)
+
+
 class SlowRestart(Intercepted):
     """It is correct, and needs 9 s after each restart."""
 

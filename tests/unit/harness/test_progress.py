@@ -193,3 +193,11 @@ def test_a_run_goes_on_until_each_operation_has_succeeded(tmp_path, monkeypatch,
         run(tmp_path, "LateCas", nemesis=("pause",), interval_s=2.0, rate=100.0, adapts=adapts).summary.verdict
         == verdict
     )
+
+
+@pytest.mark.parametrize("adapts", [("op_timeout",), ()])
+def test_a_short_timeout_does_not_starve_the_wait_after_a_fault(tmp_path, monkeypatch, adapts):
+    """A timeout that the user gave is kept."""
+    monkeypatch.setattr(pace.recovery, "is_virtual", lambda config: False)
+    result = run(tmp_path, "SlowerThanTimeout", nemesis=("kill",), interval_s=2.0, adapts=adapts)
+    assert (result.summary.verdict == "valid", kinds(result)) == (bool(adapts), set())
