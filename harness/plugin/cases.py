@@ -14,7 +14,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS
 
 MIX_SIZE: Final = 3
-"""A run has at least this many families of faults, if there are so many."""
+"""The minimum number of fault families in a run, unless the system has fewer."""
 CORE_WORKLOADS: Final = ("register", "lock", "election", "task-claim")
 CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
 BEST_FIRST: Final = (
