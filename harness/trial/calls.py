@@ -55,13 +55,13 @@ class Calls:
     """The calls of the methods of one facet.
 
     Args:
-        name: of the facet, such as "lock" or "lock=recipe".
+        name: the facet's name, such as "lock" or "lock=recipe".
         nodes: the names of the cluster's nodes.
         info: what the system states about itself.
 
     Attributes:
         kind: the name without the variety.
-        key: of a lock or an election for this facet alone.
+        key: a key that no other facet uses.
         mistakes: by method, in the order of the first calls; empty if there is none.
         proved: what else holds, in sentences.
         skipped: what could not be tried, with the reason.
@@ -87,10 +87,12 @@ class Calls:
         """Return whether the service has a method."""
         return self.features.has_method(self.kind, method)
 
-    async def expect(self, method: str, facet: Any, *args: Any, returns: Any, after: str) -> None:
-        """Call a method if the service has it, and compare its answer. It raises what `call` does."""
-        if self.has(method):
-            self.equal(method, await self.call(method, facet, *args), returns, after)
+    async def expect(self, method: str, facet: Any, *args: Any, returns: Any, after: str) -> Any:
+        """Call a method if the service has it, and check and return its result. It raises what `call` does."""
+        if not self.has(method):
+            return None
+        self.equal(method, result := await self.call(method, facet, *args), returns, after)
+        return result
 
     async def open(self, make: Callable[[], Facet]) -> Any:
         """Make a facet and open it.

@@ -1,4 +1,4 @@
-"""For each facet, calls of all its methods through one node of a calm cluster, with the answers that it must give."""
+"""What `kingslayer try` calls for each facet: the first calls of a boot, and then all remaining methods."""
 
 from __future__ import annotations
 
@@ -12,14 +12,25 @@ from msgspec import UNSET
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
 from kingslayer.api.plain_values import plain
-from kingslayer.clusters.systems.described.first_calls import use_election, use_lease, use_lock
+from kingslayer.clusters.systems.described.facet_calls import (
+    FIRST_CALLS,
+    SWAPPED,
+    submit_and_claim,
+    use_cas,
+    use_election,
+    use_lease,
+    use_lock,
+    use_log,
+    use_tasks,
+    use_writes,
+)
+from kingslayer.clusters.systems.described.symptoms import Symptom
 from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
-from kingslayer.workloads.task_client import plain_task
 
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10
 LOOK_S: Final = 0.25
-"""How many times, and at which interval, a queue or a log is polled for a value that may arrive late."""
+"""How many times, and at which interval, a queue is polled for a value that may arrive late."""
 SPARE: Final = "127.1.0.1"
 """Name and address of a member that joins and leaves. Its server never starts."""
 
@@ -29,51 +40,62 @@ Make = Callable[[], Facet]
 class _CheckingCaller:
     """The Caller with which `try` makes the first calls. It records each wrong result as a mistake."""
 
+    reads_max = 1
+
     def __init__(self, calls: Calls, client: Facet) -> None:
         self._calls, self._client, self.features = calls, client, calls.features
 
-    async def __call__(self, method: str, *arguments: Any) -> Any:
-        return await self._calls.call(method, self._client, *arguments)
+    async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
+        if not self._calls.has(method):
+            return None
+        return await self._calls.call(method, self._client, *arguments, although=although)
 
-    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> None:
-        await self._calls.expect(method, self._client, *arguments, returns=returns, after=after)
+    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:
+        return await self._calls.expect(method, self._client, *arguments, returns=returns, after=after)
+
+    async def refuse(self, method: str, *arguments: Any, because: str, symptom: Symptom) -> None:
+        await self._calls.refuse(method, self._client, *arguments, because=because)
+
+    def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
+        self._calls.equal(method, returned, expected, after)
+
+    def reject(self, symptom: Symptom) -> None:
+        """Do nothing: if the system has a description, its boot has already looked for these symptoms."""
+
+
+async def _first_calls(calls: Calls, client: Facet) -> Any:
+    return await FIRST_CALLS[calls.kind](_CheckingCaller(calls, client), calls.key)
 
 
 async def try_register(calls: Calls, make: Make) -> None:
-    """Write, read, compare and set."""
+    """Write, read, compare and set. A mistake in one of these does not keep the others from being tried."""
     one = await calls.open(make)
     with suppress(Stopped):
-        calls.equal("read", await calls.call("read", one, "try 0"), None, "for a key that was never written")
-    with suppress(Stopped):
-        await calls.call("write", one, "try 1", [1, 2])
-        calls.equal("read", await calls.call("read", one, "try 1"), [1, 2], "after [1, 2] was written")
-        if calls.has("delete"):
-            await calls.call("delete", one, "try 1")
-            calls.equal("read", await calls.call("read", one, "try 1"), None, "after the key was deleted")
+        await use_writes(_CheckingCaller(calls, one), calls.key)
     if not calls.info.has_cas:
         calls.skipped.append("cas: there is none, so the workloads set and append are left out")
     else:
         with suppress(Stopped):
             await _try_cas(calls, one)
+    if not (calls.mistakes.get("write") or calls.mistakes["read"]):
+        with suppress(Stopped):
+            await calls.call("write", one, "try 1", [1, 2])
+            await calls.expect("read", one, "try 1", returns=[1, 2], after="after [1, 2] was written")
     await calls.call("close", one)
 
 
 async def _try_cas(calls: Calls, one: Any) -> None:
-    """Compare with the right value and with wrong ones. The last was right when it was read, as was its version."""
+    """Try a cas on an existing key, one that expects an outdated value or version, and one that creates a key."""
+    if not calls.mistakes.get("write"):
+        await use_cas(_CheckingCaller(calls, one), calls.key)
+        if calls.mistakes["cas"]:
+            return
+        await calls.call("read", one, calls.key)
+        await calls.call("write", one, calls.key, 5)
+        await calls.refuse("cas", one, calls.key, SWAPPED, 6, because=f"the value {SWAPPED} had been overwritten by 5")
     if calls.info.cas_creates:
         await calls.call("cas", one, "try 2", None, 1, although="it expected no value, and the key was never written")
         await calls.refuse("cas", one, "try 2", None, 3, because="it expected no value, and the value was 1")
-    else:
-        await calls.call("write", one, "try 2", 1)
-    await calls.refuse("cas", one, "try 2", 2, 3, because="the value was 1 and not 2")
-    if calls.mistakes["cas"]:
-        return
-    await calls.call("cas", one, "try 2", 1, 4, although="it expected 1, and the value was 1")
-    calls.equal("read", await calls.call("read", one, "try 2"), 4, "after 1 was replaced by 4")
-    if calls.mistakes["write"]:
-        return
-    await calls.call("write", one, "try 2", 5)
-    await calls.refuse("cas", one, "try 2", 4, 6, because="the value 4 had been overwritten by 5")
 
 
 async def try_lock(calls: Calls, make: Make) -> None:
@@ -134,6 +156,7 @@ async def try_leases(calls: Calls, make: Make) -> None:
 async def try_watch(calls: Calls, make: Make) -> None:
     """Change two keys, and watch them from the first change on."""
     one = await calls.open(make)
+    await _first_calls(calls, one)
     first, second = await calls.call("put", one, "try/a", 1), await calls.call("put", one, "try/b", 2)
     calls.require("put", second > first, f"returned revision {second} after {first}: it must grow with every change")
     newest = await calls.call("revision", one)
@@ -162,6 +185,7 @@ class StoresNothing(Exception):
 async def try_tasks(calls: Calls, make: Make) -> None:
     """Hand a task from worker to worker, and complete it; let another one fail."""
     one = await calls.open(make)
+    await use_tasks(_CheckingCaller(calls, one), "try", TTL_S)
     if not calls.features.is_full("tasks"):
         await _try_plain_tasks(calls, one)
         return
@@ -187,42 +211,24 @@ async def try_tasks(calls: Calls, make: Make) -> None:
 
 async def _try_plain_tasks(calls: Calls, one: Any) -> None:
     for end in filter(calls.has, ("complete", "fail")):
-        name = f"try-{end}"
-        chosen = await calls.call("submit", one, plain_task(name, TTL_S))
-        known_as = chosen if "server_ids" in calls.features else name
-        if calls.has("status"):
-            calls.equal("status", await _state(calls, one, known_as), "submitted", "as the state of a new task")
-        for _ in range(LOOKS_MAX + 2 * len(calls.nodes)):  # earlier calls have left tasks
-            claim = await calls.call("claim", one, "w1", [], None, although=f"no claim had returned the task {name}")
-            if claim.task in (name, str(known_as)):
-                break
-            await calls.call("complete", one, claim, 7)
-        if calls.has("heartbeat"):
-            await calls.call("heartbeat", one, claim)
+        _, claim = await submit_and_claim(_CheckingCaller(calls, one), f"try-{end}", TTL_S)
         if calls.has("offer"):
             claim = await calls.call("offer", one, claim, "w2")
         if calls.has("steal"):
             claim = await calls.call("steal", one, claim, "w3", [])
         await calls.call(end, one, claim, 7 if end == "complete" else "it failed")
-        if end == "complete" and calls.has("status"):
-            calls.equal(
-                "status",
-                await _state(calls, one, known_as) or "completed",
-                "completed",
-                "as the state of a completed task",
-            )
     await calls.call("close", one)
 
 
-async def _state(calls: Calls, tasks: Any, task: str = "try 1") -> str | None:
-    status = await calls.call("status", tasks, task)
+async def _state(calls: Calls, tasks: Any) -> str | None:
+    status = await calls.call("status", tasks, "try 1")
     return None if status is None else str(status.state)
 
 
 async def try_membership(calls: Calls, make: Make) -> None:
     """List the members, and let one join that does not vote."""
     one = await calls.open(make)
-    names = sorted(member.name for member in await calls.call("members", one))
+    names = sorted(member.name for member in await _first_calls(calls, one))
     calls.equal("members", names, sorted(calls.nodes), "as the names of the members")
     calls.equal("health", sorted(member.name for member in await calls.call("health", one)), names, "as the names")
     leader = await calls.call("leader", one)
@@ -237,6 +243,7 @@ async def try_membership(calls: Calls, make: Make) -> None:
 async def try_transactions(calls: Calls, make: Make) -> None:
     """Write two keys, and read them in the same transaction and in another one."""
     one = await calls.open(make)
+    await _first_calls(calls, one)
     key, other = f"{calls.key} a", f"{calls.key} b"
     parts = [["r", key, None], ["w", key, 1], ["append", other, 2], ["r", other, None]]
     told = await calls.call("transact", one, parts)
@@ -249,6 +256,7 @@ async def try_transactions(calls: Calls, make: Make) -> None:
 async def try_keyspace(calls: Calls, make: Make) -> None:
     """Put a key, compare its revision, read it, and delete it."""
     one = await calls.open(make)
+    await _first_calls(calls, one)
     key, after = calls.key, f"{calls.key}!"
     put = await calls.call("commit", one, [Compare(key, 0), Put(key, [1])])
     entry, both = Entry(key, [1], put.revision), [Compare(key, put.revision), Range(key, after)]
@@ -266,6 +274,7 @@ async def try_keyspace(calls: Calls, make: Make) -> None:
 async def try_queue(calls: Calls, make: Make) -> None:
     """Put a value in, take it out, and acknowledge it."""
     one = await calls.open(make)
+    await _first_calls(calls, one)
     await calls.call("enqueue", one, 7)
     for _ in range(LOOKS_MAX):
         if (value := await calls.call("dequeue", one)) is not None:
@@ -285,14 +294,8 @@ async def try_queue(calls: Calls, make: Make) -> None:
 async def try_log(calls: Calls, make: Make) -> None:
     """Send two messages, and poll from the offset of each."""
     one = await calls.open(make)
-    first, second = await calls.call("send", one, "try", 7), await calls.call("send", one, "try", 8)
+    first, second = await use_log(_CheckingCaller(calls, one), "try")
     calls.require("send", 0 < first < second, f"returned the offsets {first} and {second}: they must grow from 1 on")
-    for offset, message in ((first, 7), (second, 8)):
-        for _ in range(LOOKS_MAX):
-            if found := await calls.call("poll", one, "try", offset):
-                break
-            await asyncio.sleep(LOOK_S)
-        calls.equal("poll", [*map(list, found[:1])], [[offset, message]], f"first, from the offset {offset} on")
     await calls.call("close", one)
 
 

@@ -17,6 +17,7 @@ from kingslayer.api.facets import PROTOCOLS, Facet
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.relay.addresses import ports_of
+from kingslayer.clusters.systems.described.symptoms import UnknownTask
 from kingslayer.harness.run.observer import Observer
 from kingslayer.harness.signals.interrupt import may_block_s, stopped_by_signals, unless
 from kingslayer.harness.signals.interrupt import run as run_loop
@@ -157,6 +158,8 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
         try:
             with suppress(Stopped):
                 await TRIALS[calls.kind](calls, connect)
+        except UnknownTask as error:
+            calls.require("claim", False, f"failed: {error}")
         except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart
             what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
             calls.require(calls.last, False, what)

@@ -23,9 +23,7 @@ async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str],
     """Make a change through each node. While all nodes refuse, repeat that for up to CALL_S.
 
     Args:
-        kind: of the facet.
         make: makes a client of the node with this name, not opened yet.
-        nodes: their names.
     """
     loop = asyncio.get_running_loop()
     end_s = loop.time() + CALL_S
@@ -48,9 +46,7 @@ async def _ask(kind: str, make: Callable[[str], Facet], node: str, features: Fea
             async with asyncio.timeout(CALL_S):
                 facet = connect(node)
                 await facet.open()
-                if (
-                    kind == "membership" or not changes.all
-                ):  # a new cluster may refuse changes of its members for some time
+                if kind == "membership" or not changes.all:  # a new cluster may refuse membership changes at first
                     await changes.ask(facet)
                 else:
                     change = changes.all[0]

@@ -23,6 +23,7 @@ from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.signals.interrupt import stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.checked_facets import PROTOCOLS, methods
+from kingslayer.harness.trial import facets
 from kingslayer.harness.trial.calls import Calls, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.node_relays import Proxies
@@ -379,7 +380,7 @@ def test_every_method_of_every_facet_is_called(followers, told) -> None:
     ("system", "facet", "method", "facts"),
     [
         ("WrongWrites", "register", "write", ["TypeError: can only concatenate"]),
-        ("ValuesAsText", "register", "read", ["'[1, 2]'", " [1, 2] "]),
+        ("ValuesAsText", "register", "read", ["'71'", " 71 "]),
         ("ZeroForNothing", "register", "read", [0, "None"]),
         ("ExtendWithoutReturn", "lock", "extend", ["SilentLock.extend", "None"]),
         ("ReentrantByNode", "lock", "try_acquire", ["Definite", "another client"]),
@@ -392,3 +393,17 @@ def test_a_facet_that_breaks_a_rule_is_told(system: str, facet: str, method: str
     """One call is enough to find what a run would need thousands for."""
     calls = tried(f"tests.unit.harness.wrong_systems:{system}")[facet]
     assert any(gives(mistake.text, *facts) for mistake in calls.mistakes[method]), calls.mistakes
+
+
+def test_try_makes_the_first_calls_of_a_boot(monkeypatch):
+    """So a client that passes `try` does not fail the boot of a run with a call that `try` never made."""
+    asked, call = set(), facets._CheckingCaller.__call__
+
+    def recorded(self, method, *arguments, **more):
+        asked.add(self._calls.kind)
+        return call(self, method, *arguments, **more)
+
+    monkeypatch.setattr(facets._CheckingCaller, "__call__", recorded)
+    kinds = {calls.kind for calls in tried("memory", 1).values()}
+    assert asked == kinds & set(PROTOCOLS)
+    assert set(facets.FIRST_CALLS) == set(facets.TRIALS) == set(PROTOCOLS)

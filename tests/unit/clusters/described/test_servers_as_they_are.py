@@ -89,11 +89,16 @@ def test_a_right_description_has_no_mistake(tables, quirk, served):
 @pytest.mark.parametrize(
     ("tables", "kind", "method", "facts"),
     [
-        (BY_VALUE.replace("{old}", "{old:text}"), StandIn, "cas", ['"if_value":"null"', "409"]),
-        (BY_VALUE.replace(", no = 409", ""), StandIn, "cas", ["PUT /keys/try%202", "409"]),
-        (BY_VERSION, IgnoresVersions, "cas", ['"if_version":2', "200"]),
-        (NO_CAS.replace('"/value"', '"/vaule"'), StandIn, "read", ["/vaule", "GET /keys/try%201", '"value": [1, 2]']),
-        (NO_CAS.replace("{value}", "{value:text}"), StandIn, "read", ['"value": "[1,2]"']),
+        (BY_VALUE.replace("{old}", "{old:text}"), StandIn, "cas", ['"if_value":"71"', "409"]),
+        (BY_VALUE.replace(", no = 409", ""), StandIn, "cas", ["PUT /keys/try%20register", "409"]),
+        (BY_VERSION, IgnoresVersions, "cas", ['"if_version":3', "200"]),
+        (
+            NO_CAS.replace('"/value"', '"/vaule"'),
+            StandIn,
+            "read",
+            ["/vaule", "GET /keys/try%20register", '"value": 71'],
+        ),
+        (NO_CAS.replace("{value}", "{value:text}"), StandIn, "read", ['"value": "71"']),
         (LOG.replace(", first_offset = 0", ""), StandIn, "send", ['"offset": 1']),
     ],
     ids=["refused", "unlisted", "old version", "place", "string", "offset"],
@@ -114,8 +119,10 @@ def test_a_mistake_is_told_with_its_request_and_answer(tables, kind, method, fac
         (NO_CAS.replace("{value}", "{value:text}"), StandIn, ["register.read", ":text"]),
         (BY_VERSION, CountsFromZero, ["version 0", "create"]),
         (LOG.replace(", first_offset = 0", ""), StandIn, ["log.send", "first_offset"]),
+        (LOG.replace('"{message}"', "1"), StandIn, ["log.poll", "{message}"]),
+        (LOG.replace('message = "/value"', 'message = "/at"'), StandIn, ["log.poll", "`message`"]),
     ],
-    ids=["place", "string", "version", "offset"],
+    ids=["place", "string", "version", "offset", "fixed message", "other field"],
 )
 def test_what_would_accuse_the_server_is_refused_at_the_boot(tables, kind, facts, served, wording):
     """Answers that are misread on a new cluster are an error of the description, and no unknown outcomes."""

@@ -1,0 +1,226 @@
+"""The first calls of each facet: a short sequence that exercises a client on a healthy cluster.
+
+The boot of a described system and `kingslayer try` both make these calls, each with its own Caller. A boot rejects only
+the symptoms of a wrong description: any other wrong result may be a bug of the server, which the checkers must judge.
+`try` checks every result, and then makes further calls.
+
+A run follows the boot, so these calls change only keys of their own. They only read state that all clients share: the
+revision, the members and the queue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Protocol
+
+from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Range, Task
+from kingslayer.api.features import Features
+from kingslayer.clusters.systems.described import symptoms
+from kingslayer.clusters.systems.described.exchanges import shown
+from kingslayer.clusters.systems.described.facet import AnsweredNo
+
+TTL_S: Final = 3.0
+POLLS_MAX: Final = 50
+POLL_S: Final = 0.1
+"""How many times, and at which interval, a call is repeated while it waits for a change to become visible."""
+WRITTEN, SWAPPED, NEVER_WRITTEN = 71, 72, 73
+"""Unusual values, so that a request with a hard-coded value does not pass by accident."""
+
+
+class Caller(Protocol):
+    """Calls the methods of one open client by name, and decides what a wrong result means.
+
+    Attributes:
+        reads_max: how many reads a register may take to show a change.
+    """
+
+    features: Features
+    reads_max: int
+
+    async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
+        """Return the result of a method; None if the service lacks it. `although` says why the call must succeed."""
+
+    async def expect(self, method: str, *arguments: Any, returns: Any, after: str) -> Any:
+        """Call a method if the service has it, pass its result to `compare`, and return the result."""
+
+    async def refuse(self, method: str, *arguments: Any, because: str, symptom: symptoms.Symptom) -> None:
+        """Make a call that must be refused. If it succeeds, the description has the `symptom`."""
+
+    def compare(self, method: str, returned: Any, expected: Any, after: str) -> None:
+        """Report a result together with the correct one. `after` describes the situation, for the message."""
+
+    def reject(self, symptom: symptoms.Symptom) -> None:
+        """Report that the last result points to a wrong description."""
+
+
+async def use_register(call: Caller, key: str, *, has_cas: bool = True) -> None:
+    """Call each method of a register."""
+    await use_writes(call, key)
+    if has_cas:
+        await use_cas(call, key)
+
+
+async def use_writes(call: Caller, key: str) -> None:
+    """Write a new key and read it back. If the register can delete, delete the key again."""
+    never_written = "for a key that was never written"
+    await call("read", key)
+    await call("write", key, WRITTEN)
+    await _read_back(call, key, WRITTEN)
+    if (other := await call.expect("read", f"{key}-unused", returns=None, after=never_written)) is not None:
+        call.reject(symptoms.WrongKey(f"the read returned {shown(other)} {never_written}"))
+    if "delete" in call.features:
+        await call("delete", key)
+        value = await _poll(lambda: call("read", key), lambda value: value is None, call.reads_max)
+        call.compare("read", value, None, "after the key was deleted")
+        if value is not None:
+            call.reject(symptoms.NotDeleted(f"the read still returns {shown(value)} after the key was deleted"))
+
+
+async def use_cas(call: Caller, key: str) -> None:
+    """Write a key, and then compare and set it twice: expecting the right value, and expecting a wrong one."""
+    await call("write", key, value := WRITTEN)
+    await call("read", key)  # a cas by version expects the version of the last read
+    with suppress(AnsweredNo):
+        await call("cas", key, WRITTEN, SWAPPED, although=f"it expected {WRITTEN}, and the value was {WRITTEN}")
+        value = SWAPPED
+    await _read_back(call, key, value)
+    symptom = symptoms.NoComparison(f"the cas expected {NEVER_WRITTEN} and succeeded, although the value was {value}")
+    await call.refuse(
+        "cas", key, NEVER_WRITTEN, value, because=f"the value was {value} and not {NEVER_WRITTEN}", symptom=symptom
+    )
+
+
+async def _read_back(call: Caller, key: str, written: int) -> None:
+    value = await _poll(lambda: call("read", key), lambda value: value is not None, call.reads_max)
+    after = f"after the number {written} was written"
+    call.compare("read", value, written, after)
+    if value is None:
+        call.reject(symptoms.NeverRead("the read does not find a key that was just written"))
+    elif type(value) is not int:
+        call.reject(symptoms.Misread(f"the read returned {shown(value)} {after}"))
+    elif value not in (WRITTEN, SWAPPED):
+        call.reject(symptoms.WrongValue(f"the read returned {value} {after}"))
+
+
+async def _poll(read: Callable[[], Awaitable[Any]], is_fresh: Callable[[Any], bool], times: int) -> Any:
+    """Read until the result is fresh, at most `times` times, and return the last result."""
+    for _ in range(times - 1):
+        if is_fresh(result := await read()):
+            return result
+        await asyncio.sleep(POLL_S)
+    return await read()
+
+
+async def use_lock(call: Caller, key: str, ttl_s: float = 0, *, waits: bool = False) -> Grant:
+    """Acquire a lock, extend it and release it. Return the grant. With `waits`, use the blocking `acquire`."""
+    ttl_s = ttl_s or call.features.ttl_s or TTL_S
+    take = "try_acquire" if "try_acquire" in call.features and not waits else "acquire"
+    grant: Grant = await call(take, key, ttl_s)
+    await call.expect("is_held", grant, returns=True, after="for a new grant")
+    await call.expect("extend", grant, ttl_s, returns=True, after="for a new grant")
+    await call.expect("release", grant, returns=True, after="for a valid grant")
+    return grant
+
+
+async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
+    """Win a new election as the candidate "one", renew the leadership and resign. Return the leadership."""
+    if "leader" in call.features:
+        await call("leader", key)
+    won: Leadership = await call("campaign", key, "one", ttl_s or call.features.ttl_s or TTL_S)
+    await call.expect("leader", key, returns=won, after="while it led")
+    await call.expect("renew", key, won, returns=True, after="while it led")
+    await call.expect("resign", key, won, returns=True, after="while it led")
+    return won
+
+
+async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
+    """Get a lease, renew it and revoke it. Return the lease."""
+    await call.expect("read", key, returns=None, after="for a key that was never attached")
+    lease: Lease = await call("grant", ttl_s or call.features.ttl_s or TTL_S)
+    await call.expect("keep_alive", lease.id, returns=True, after="for a valid lease")
+    await call.expect("revoke", lease.id, returns=True, after="for a valid lease")
+    return lease
+
+
+async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
+    """Submit, claim and complete two tasks. A service with the full task API is only asked for a status."""
+    if call.features.is_full("tasks"):
+        await call("status", key)
+        return
+    ids = set()
+    for name in (f"{key}-a", f"{key}-b"):
+        known_as, claim = await submit_and_claim(call, name, ttl_s)
+        await call("status", known_as)
+        await call("heartbeat", claim)
+        await call("complete", claim, 1)
+        if (status := await call("status", known_as)) is not None:  # a service may forget completed tasks
+            call.compare("status", str(status.state), "completed", "as the state of a completed task")
+        if claim.task in ids:
+            what = f"the server gave two tasks the id {claim.task}, and a claim names only that id"
+            call.reject(symptoms.UnknownTask(what))
+        ids.add(claim.task)
+
+
+async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[Any, Claim]:
+    """Submit a task, and return its id and a claim of it. Tasks that earlier calls have left are completed first.
+
+    Raises:
+        UnknownTask: no claim returns the task.
+    """
+    task = Task(name, payload=name, retries_max=3, timeout_s=ttl_s or call.features.ttl_s or TTL_S)
+    chosen = await call("submit", task)
+    if "server_ids" in call.features and type(chosen) not in (str, int):
+        call.reject(symptoms.NoId(f"it returned {shown(chosen)} as the id of the task"))
+    known_as = chosen if "server_ids" in call.features else name
+    if "status" in call.features:
+        status = await call("status", known_as)
+        call.compare("status", status and str(status.state), "submitted", "as the state of a new task")
+        if status is None:
+            call.reject(symptoms.NoId("it does not find a task that was just submitted"))
+    for _ in range(POLLS_MAX):
+        try:
+            claim: Claim = await call("claim", "w1", [], None, although=f"no claim had returned the task {name}")
+        except AnsweredNo:
+            await asyncio.sleep(POLL_S)
+            continue
+        if claim.task in (name, str(known_as)):
+            return known_as, claim
+        if not claim.task.startswith(TRIAL_PREFIX) and "server_ids" not in call.features:
+            what = f"it returned the task {shown(claim.task)} after {shown(name)} was submitted"
+            call.reject(symptoms.UnknownTask(what))
+        await call("complete", claim, 1)
+    raise symptoms.UnknownTask("it never returned the task that was just submitted")
+
+
+async def use_log(call: Caller, key: str) -> list[int]:
+    """Send two messages to a new log, and poll from the offset of each. Return the two offsets."""
+    messages, offsets = (WRITTEN, SWAPPED), []
+    for message in messages:
+        offsets.append(offset := await call("send", key, message))
+        if offset < 1:
+            call.reject(symptoms.FromZero(f"send returned the offset {offset}, but offsets must begin at 1"))
+    for offset, message in zip(offsets, messages, strict=True):
+        found = await _poll(partial(call, "poll", key, offset), bool, POLLS_MAX)
+        call.compare("poll", [*map(list, found[:1])], [[offset, message]], f"first, from the offset {offset} on")
+        if found and (first := found[0][1]) not in messages:
+            call.reject(symptoms.WrongMessage(f"poll returned the message {shown(first)} after {message} was sent"))
+    return offsets
+
+
+FIRST_CALLS: Final[Mapping[str, Callable[[Caller, str], Awaitable[Any]]]] = {
+    "register": use_register,
+    "lock": use_lock,
+    "election": use_election,
+    "leases": use_lease,
+    "watch": lambda call, key: call("revision"),
+    "tasks": use_tasks,
+    "transactions": lambda call, key: call("transact", [["r", key, None]]),
+    "keyspace": lambda call, key: call("commit", [Range(key, f"{key}!")]),
+    "membership": lambda call, key: call("members"),
+    "queue": lambda call, key: call("dequeue"),
+    "log": use_log,
+}
