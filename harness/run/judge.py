@@ -70,14 +70,15 @@ def judge(
 ) -> Summary:
     """Check a history, and decide whether the run can be judged at all.
 
-    The verdict follows from a list of checks, to which each checker adds at least one. An anomaly is a fact whatever
-    else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few operations succeeded.
+    The verdict follows from a list of checks, to which each checker adds at least one. An anomaly makes the verdict
+    "invalid", whatever else went wrong. Otherwise the verdict is "error" if a fault was not verified, or if too few
+    operations succeeded.
 
     Args:
         errors: other reasons why the run cannot be judged.
-        remarks: what a reader of the verdict should know.
+        remarks: notes to show with the verdict. They do not change it.
         interrupted: a signal has ended the run early.
-        of_run: it is the history of a run. Otherwise no number of successful operations is required.
+        of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
         min_ok: how many operations of a run must succeed.
         stats: decides whether enough operations of a run succeeded, in place of `min_ok`.
         parse_s: how long it took to read the history, in seconds.
@@ -125,14 +126,17 @@ def judge(
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
-    """Return the counts that back a check: {name: count}, or the number of statuses if there were no clients."""
+    """Return the evidence for a passed check as `{name: count}`.
+
+    If the history has no client operations, count the successful status polls instead.
+    """
     if len(history.columns):
         return {name: count}
     return {"statuses": sum((op.f, op.type) == (STATUS, "ok") for op in history.non_client_events)}
 
 
 def _of_run(history: History, problems: Sequence[Problem], early: Sequence[str], of_run: bool) -> list[checks.Check]:
-    """Return the checks of the run itself: it came to its end, its faults took effect, and its clients were served."""
+    """Return the checks that the run completed, that its faults took effect, and that enough operations succeeded."""
     names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
     found = [checks.not_checked(names.get(each.cause, "whole run"), each.message, each.cause) for each in problems]
     found += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
@@ -271,7 +275,7 @@ def _unverified(history: History) -> list[Problem]:
 
 
 def _all_missed(history: History) -> list[Problem]:
-    """Return a problem if faults were planned, and none of them struck."""
+    """Return a problem if faults were planned, but all were skipped or never reached their failpoints."""
     if not (history.missed or history.faults) or any(fault.params.get("hits") != {} for fault in history.faults):
         return []
     waits = (op.value for op in history.non_client_events if (op.f, op.type) == (INJECT, "invoke"))
@@ -312,7 +316,7 @@ def _lost(history: History) -> list[str]:
 
 
 def exception_remarks(history: History) -> list[str]:
-    """Return a remark for each kind of unexpected exception: the outcome of the operation hides it."""
+    """Return a remark for each kind of unexpected exception, which would otherwise look like an ordinary failure."""
     return [
         f"the method {raised.during} raised {raised.error} (on {raised.node}; the report has the traceback)"
         if raised.traceback

@@ -1,4 +1,7 @@
-"""The final phase of a run. It lasts while clients make progress, and retries a failing call without other load."""
+"""The final phase of a run: the operations that read the system's state after all faults are healed.
+
+The phase lasts while clients make progress. A call that keeps failing is retried while the other clients wait.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +26,15 @@ PROGRESS_MAX_NS: Final = 300 * SECOND_NS
 
 @dataclass(frozen=True, slots=True)
 class LastPhase(Generator):
-    """Limits the final operations to `usual_ns`, or to `longest_ns` for a worker that is retrying a failed call.
+    """A generator that puts a time limit on the final operations of a run.
 
-    Both times count from the last success on a new key, so a slow cluster has all its keys read. A worker whose call
-    is overdue tries it alone: the other workers wait until it has succeeded, or has failed on every node.
+    The limit is `usual_ns`, or `longest_ns` for a worker that is retrying a failed call. Both restart at the first
+    success on each key, so a slow cluster still has all its keys read. If a call keeps failing for too long, the other
+    workers pause until it has succeeded or has failed on every node.
 
     Attributes:
         routes: each worker's Route, by worker number.
-        cut_off: the workers whose time ran out before their operations did.
+        cut_off: the workers that reached the time limit with operations left to do.
     """
 
     inner: Generator
@@ -40,7 +44,7 @@ class LastPhase(Generator):
     cut_off: set[int] = field(default_factory=set)
 
     def start(self, random: Random) -> Source:
-        """Return a source for the clients."""
+        """Start the inner generator, and return a source that enforces the time limits on it."""
         return _Source(self, self.inner.start(random))
 
 

@@ -20,7 +20,7 @@ class Progress:
     """A snapshot of a run's progress.
 
     Attributes:
-        seconds: since the clients started.
+        seconds: the time since the clients started.
         limit_s: how long the clients run in all.
         clients: number of the clients' events so far, by type.
         faults: kinds of the active faults.

@@ -81,7 +81,7 @@ class Recorder:
             process: number of the client, or name of another process.
             kind: invoke, ok, fail or info.
             f: name of the operation.
-            value: what was asked, or what was answered.
+            value: the operation's argument in an invocation, or its result in a completion.
             observed: what a failed operation saw.
             error: why the operation did not succeed.
 
@@ -118,7 +118,8 @@ class Recorder:
     def exception(self, during: str, node: str | None, error: Exception) -> None:
         """Append an unexpected exception with its traceback, if it is the first of its kind.
 
-        A broken connection is expected. A kind is the class of the exception and the line that raised it.
+        Connection errors are expected, and are ignored. Two exceptions are of one kind if they have the same class and
+        were raised on the same line.
 
         Args:
             during: the method or the operation that raised it, such as "write".
@@ -170,7 +171,7 @@ class Recorder:
 
 
 def _require_json(value: Any) -> None:
-    """Refuse values that the encoder would change: the checker would read a value that no client saw.
+    """Raise if a value would not survive a JSON round trip, because checkers would then see a different value.
 
     Raises:
         TypeError, ValueError: a value is not JSON.

@@ -38,9 +38,9 @@ class Routes:
         only_leader_serves: set when a node answers NotLeader, or fails a call for `bound_ns`.
         bound_ns: in the last phase, how long a call may fail before every node is asked. None before that phase.
         is_disturbed: the first fault has begun.
-        reads: by node. "Not the leader" is an answer, too.
+        reads: the read counts of each node. A NotLeader reply counts as an answer.
         answering: the nodes that have answered any call in the last phase.
-        on_answer: gets the node and the `f` of each success with True, and of each NotLeader with False.
+        on_answer: a callback `(node, operation name, succeeded)`, called after each success and each NotLeader reply.
     """
 
     nodes: Sequence[str]
@@ -106,7 +106,7 @@ class Route:
         return self._is_resident and self._routes.bound_ns is None
 
     def is_undecided(self, begun_before_ns: int) -> bool:
-        """Return whether a call that began to fail before this time has neither succeeded nor failed everywhere."""
+        """Return whether a call that began to fail before this time is still failing, and has nodes left to try."""
         count = len(self._routes.nodes)
         return any(each.since_ns < begun_before_ns and len(each.failed_late) < count for each in self._failing.values())
 
@@ -126,7 +126,8 @@ class Route:
         Args:
             began_ns: when it was invoked.
             reason: what the client raised.
-            answered: whether the node told what it observed, so that it certainly serves.
+            answered: True if the node processed the request, as in a failed compare-and-set that returned the actual
+                value.
         """
         routes, before = self._routes, self.node
         self._troubles = 0 if answered else self._troubles + 1

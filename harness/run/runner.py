@@ -1,7 +1,7 @@
 """The run loop: start a subject, drive clients and faults, heal, read the final state, judge and store.
 
-A cluster, Maelstrom's programs, a library's workers and a job queue are subjects. A subject starts, gives clients and
-faults, and ends. The run does everything else.
+A cluster, Maelstrom's programs, a library's workers and a job queue are subjects. A subject only starts and stops the
+system under test, and provides its clients and its nemesis.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ Job = Coroutine[Any, Any, None]
 
 
 class Started(NamedTuple):
-    """A subject that is ready for clients. RunRecord describes all fields except `faults`."""
+    """The nodes, nemesis and metadata of a started system under test. RunRecord documents the metadata fields."""
 
     nodes: Mapping[str, str]
     faults: Nemesis | None = None
@@ -63,9 +63,9 @@ class Subject(ABC):
     """The system under test, as a run sees it. The run calls these methods in the order of their definition.
 
     Attributes:
-        config: with all defaults filled in.
+        config: the run's configuration, with all defaults filled in.
         schedule: the planned faults. After the run, the subject may add the parameters chosen at injection.
-        gates: hold back its faults, if they wait for progress.
+        gates: delay each fault until the workload has made progress; None if faults follow only the clock.
         has_workers: whether it is a library. Reports then say "worker" instead of "node".
         test: the name of the test that does the run, for reports.
     """
@@ -77,7 +77,7 @@ class Subject(ABC):
     test = ""
 
     def name(self) -> str:
-        """Return the name of the folder in the store that keeps its runs."""
+        """Return the name of the store's subfolder for runs of this subject."""
         return self.config.name()
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
@@ -86,7 +86,7 @@ class Subject(ABC):
 
     @abstractmethod
     def running(self, run: Run) -> AbstractAsyncContextManager[Started]:
-        """Start the subject, and end it after the block."""
+        """Return a context manager that starts the system under test on entry, and stops it on exit."""
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the initial state, and return the background jobs that run alongside the clients."""
@@ -102,14 +102,14 @@ class Subject(ABC):
 
     @abstractmethod
     def generator(self, run: Run) -> Generator:
-        """Return the operations of the clients. They end at the time limit."""
+        """Return the generator of client operations, which must end at the run's time limit."""
 
     async def finish(self, run: Run, drive: Drive) -> None:  # noqa: B027 - not every subject has a final phase
         """Do the final phase, after the last heal. It is also called if the run was stopped."""
 
     @abstractmethod
     def criteria(self, record: RunRecord) -> Criteria:
-        """Return the checkers and thresholds for its history."""
+        """Return the checkers and thresholds with which the run's history is judged."""
 
     def explained(self, summary: Summary, history: History) -> Summary:
         """Return the summary with this subject's own explanations added. The verdict must not change."""
@@ -120,7 +120,7 @@ class Subject(ABC):
 
 
 def paced(config: RunConfig, generator: Generator) -> Generator:
-    """Return a generator with the rate and the time limit of a run."""
+    """Wrap a generator so that it obeys the run's operation rate and time limit."""
     staggered = stagger(1 / config.rate, generator, config.burst_s) if config.rate else generator
     return time_limit(config.time_limit_s, staggered)
 
@@ -342,7 +342,7 @@ class Run:
 
 
 def _store(result: Result, observer: Observer, has_report: bool) -> bool:
-    """Store verdict and report, and return whether that was possible. A signal ends the work on the report."""
+    """Write verdict.json and the HTML report, and return whether that succeeded. Ctrl-C aborts the report."""
     path = result.folder.path
     try:
         result.folder.write_json(files.VERDICT, result.summary)

@@ -1,6 +1,6 @@
-"""Notices when the harness stalled, because its machine slept, was overloaded or was stopped.
+"""Detects stalls of the harness: periods in which its machine slept, was overloaded or was stopped.
 
-Then time limits say nothing about the system under test. See kingslayer/history/stalls.py.
+A timeout during a stall says nothing about the system under test. See kingslayer/history/stalls.py.
 """
 
 from __future__ import annotations
@@ -13,11 +13,13 @@ from kingslayer.history.op import STALL
 
 LOOK_S: Final = 0.1
 STALL_NS: Final = 500_000_000
-"""If the harness wakes up this long after its last check, it has stalled. The nodes' agents have the same limit."""
+"""A gap of this length between two wake-ups of the harness counts as a stall. Node agents use the same limit."""
 
 USUAL_NS: Final = 150_000_000
-"""Delays beyond this add up from check to check. So a series of short delays is a stall, too: an answer needs
-several turns of the event loop, and each of them comes late."""
+"""The longest normal gap between two wake-ups. Any excess accumulates towards STALL_NS.
+
+A series of short delays thus counts as a stall too, because one response needs several turns of the event loop.
+"""
 
 
 async def record_own_stalls(recorder: Recorder) -> None:

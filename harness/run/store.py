@@ -36,9 +36,12 @@ NODES: Final = "nodes"
 DATA: Final = "data"
 
 LOG_BYTES: Final = 8 << 20
-"""A run keeps this much of the end of each log."""
+"""The maximum stored size of each server log. A longer log is cut to its tail."""
 DATA_BYTES: Final = 64 << 20
-"""An invalid run keeps this much of each node's files, before compression. A trailing hole does not count."""
+"""The maximum uncompressed size of the files saved from each node after an invalid run.
+
+A sparse region at the end of a file does not count.
+"""
 
 
 T = TypeVar("T")
@@ -47,8 +50,8 @@ T = TypeVar("T")
 class RunFolder:
     """The folder of one run. All files but the growing history are written completely or not at all.
 
-    The folder may have come from somebody else. So only its regular files are read: a link in it could lead to any file
-    of this machine, and nothing may ever write into a FIFO.
+    The folder is untrusted, so only regular files are read: a symlink could point to any file on this machine, and
+    reading a FIFO could block forever.
     """
 
     def __init__(self, path: Path) -> None:
@@ -145,7 +148,7 @@ class RunFolder:
         return self._read(VERDICT, Summary)
 
     def history(self) -> History:
-        """Return the history. If a later release did the run, a HistoryWarning says so.
+        """Load the run's history. Emit a HistoryWarning if a newer kingslayer release recorded it.
 
         Raises:
             HistoryError: the file is missing, corrupt, or newer than this release.
@@ -168,7 +171,7 @@ class RunFolder:
         return history
 
     def _later_release(self) -> str:
-        """Return the version of the release that did the run, if it is later than this one; else "".
+        """Return the kingslayer version that recorded the run if it is newer than this one, and otherwise "".
 
         Raises:
             HistoryError: the run has a format that this release does not know.

@@ -20,7 +20,9 @@ class UnsafePath(OSError):
 
 
 def inside(folder: Path, name: str) -> Path:
-    """Return `folder / name`. Its last part may be a link, so replace that file instead of opening it.
+    """Return `folder / name`, after checking that the path stays inside `folder`.
+
+    The last component may still be a symlink, so callers must replace the file rather than open it.
 
     Raises:
         UnsafePath: the name leaves the folder, by `..`, by being absolute, or through a symbolic link.
@@ -34,7 +36,7 @@ def inside(folder: Path, name: str) -> Path:
 
 
 def file_inside(folder: Path, name: str) -> Path:
-    """Return `folder / name` for a file that is opened in place.
+    """Return `folder / name`, after checking that it is safe to open: inside `folder`, and regular if it exists.
 
     Raises:
         UnsafePath: as for `inside`, or the name is that of a link, a FIFO or a device.
@@ -46,7 +48,7 @@ def file_inside(folder: Path, name: str) -> Path:
 
 
 def require_host_path(name: str) -> None:
-    """Check the path of a file or folder that an exact run took from its host.
+    """Validate a host path that is stored in the record of an `--exact` run.
 
     Raises:
         UnsafePath: it is not absolute and normalized, or it names a FIFO or a device of this machine.
@@ -58,7 +60,7 @@ def require_host_path(name: str) -> None:
 
 
 def run_in(store: Path, name: str) -> Path:
-    """Resolve a run folder from a journal inside the journal's own store, even if that store has been moved.
+    """Map a run folder's path, as a journal recorded it, to its location in `store`, which may have been moved.
 
     Raises:
         UnsafePath: the name leads out of the store.
@@ -67,7 +69,7 @@ def run_in(store: Path, name: str) -> Path:
 
 
 def known_file(night: Path, name: str) -> Path:
-    """Return the known-findings file that a night's results name. `triage` appends to it.
+    """Resolve and validate the known-findings path in a campaign's results, before `triage` appends to that file.
 
     Raises:
         UnsafePath: the file is outside the current folder, or is neither a known.toml nor a file that already has

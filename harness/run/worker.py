@@ -36,14 +36,13 @@ TICK_S: Final = 0.01
 BACK_OFF_MIN_S: Final = 0.005
 BACK_OFF_MAX_S: Final = 0.1
 RESIDENT_PAUSE_S: Final = 0.25
-"""How often a client that stays at a follower asks it again."""
+"""The pause between requests of a client that is pinned to a follower."""
 
 LASTING_MARGIN_S: Final = 0.15
 """Extra timeout for operations that deliberately last a while, such as watches."""
 
 OPEN_MIN_S: Final = 1.0
-"""How long a client may take to connect at least, however short the timeout of operations is. A failure after a shorter
-time would say nothing about the system."""
+"""The minimum connection timeout, which applies even if the operation timeout is shorter."""
 
 CONNECT_S: Final = 15.0
 """The timeout for a client's first connection. Reconnections get OPEN_FACTOR times as long as that one took."""
@@ -67,15 +66,15 @@ class Worker:
     worker then goes on as a new process.
 
     Args:
-        context: what the generator knows of this worker.
+        context: this worker's state as the generator sees it, such as its process number.
         route: chooses the node of its clients; None for the nemesis.
-        client: makes its clients.
-        timeout_s: after which an operation is cancelled; None: never.
+        client: creates a client for a node.
+        timeout_s: the operation timeout; None disables it.
 
     Attributes:
         deadline_ns: when the present operation is cancelled; 0 while there is none.
-        timeout_ns: of the operations that begin from now on.
-        listener: is told of each operation.
+        timeout_ns: the timeout for future operations.
+        listener: called after each operation.
     """
 
     def __init__(
@@ -102,7 +101,7 @@ class Worker:
         self._refusals = 0
 
     def cut_off(self, now_ns: int) -> None:
-        """Cancel the present operation, which is late: its outcome is unknown.
+        """Cancel the current operation because it has timed out. Its outcome is unknown.
 
         Raises:
             ContractError: the client ignored CUTS_MAX cancellations.
@@ -221,7 +220,7 @@ class Worker:
             self.deadline_ns = started_ns + max(self.timeout_ns, int(least_s * SECOND_NS))
 
     def _end(self) -> bool:
-        """Return whether the operation exceeded its deadline, in which case it is recorded as info."""
+        """Clear the current operation's deadline, and return whether the operation timed out."""
         self.deadline_ns = 0
         if not self._cuts:
             return False
@@ -345,8 +344,8 @@ class Drive:
 
         Args:
             final: the operations.
-            usual_s: the limit, from the last success on a new key. A call that is failing by then goes on until it
-                succeeds or is known to be stuck.
+            usual_s: the time limit, which restarts at the first success on each key. A call that is failing at the
+                limit is retried until it succeeds or is known to be stuck.
             bound_s: a call that has failed for this long is tried on every node. If all fail, it is stuck.
         """
         self.routes.bound_ns = bound_ns = int(bound_s * SECOND_NS)
@@ -387,7 +386,7 @@ class Drive:
         self._recorder.flush()
 
     async def close(self) -> None:
-        """Close all clients. One that ignores its cancellation is left alone."""
+        """Close all clients, and stop waiting for any that hangs."""
         await asyncio.wait([asyncio.create_task(worker.close()) for worker in self._workers], timeout=2 * CLOSE_S)
 
     async def _work(self, worker: Worker, source: Source, stop: asyncio.Event) -> None:
