@@ -91,7 +91,7 @@ def pytest_configure_node(node: Any) -> None:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run a test that takes the arguments EACH or SCENARIO once for each case."""
+    """Parametrize tests that take `each_workload` together with `each_nemesis` or `each_scenario`."""
     names = next((each for each in (EACH, SCENARIO) if set(each) <= set(metafunc.fixturenames)), None)
     if names is None:
         return
@@ -117,7 +117,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Let the summary line of an anomaly begin with its kind. The name of the exception would fill the line."""
+    """Strip the exception's class name from an anomaly's message, so that pytest's short summary shows its kind."""
     report = yield
     if crash := getattr(report.longrepr, "reprcrash", None):
         crash.message = crash.message.removeprefix("kingslayer.api.errors.AnomalyFound: ")
@@ -132,7 +132,7 @@ def cluster(_kingslayer_cluster: StandingCluster) -> StandingCluster:
 
 @pytest.fixture(scope="session")
 def _kingslayer_cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster]:
-    """The plugin uses this name, because a project may have an unrelated fixture named `cluster`."""
+    """The shared cluster under a private name, which still works if a project has its own `cluster` fixture."""
     session = pytestconfig.stash.get(_SESSION, None)
     if session is None:
         pytest.skip(NEEDED)
@@ -142,7 +142,7 @@ def _kingslayer_cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster
 
 @pytest.fixture
 def containers() -> Iterator[Containers]:
-    """Faults for containers that run already: `with containers("db", "api").partition(): ...`."""
+    """Injects faults into running containers: `with containers("db", "api").partition(): ...`."""
     from kingslayer.harness.containers.api import Containers
 
     __tracebackhide__ = True
@@ -185,7 +185,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 
 
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **given: Any) -> Any:
-    """Simulate a cluster, or skip the test: it needs a real one."""
+    """Implement `run_workload` without `--cluster`: run on the simulated backend if asked to, or else skip the test."""
     __tracebackhide__ = True
     from kingslayer.clusters.backends.choice import SIMULATED, backend_name, find_backend
 

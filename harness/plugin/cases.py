@@ -23,17 +23,20 @@ BEST_FIRST: Final = (
     *("slow-takeover", "leader-wakes-alone", "late-messages", "wrong-clocks", "split-votes", "successor-dies"),
     *("leases-under-pauses", "leases-change-hands", "damaged-log", "watch", "voter-loses-power"),
 )
-"""The order under a time budget: the core workloads, and then what finds the most deliberate bugs (docs/bugs.md)."""
+"""The order of suite tests under `--cluster-budget`.
+
+The core workloads come first, and then the tests that detect the most deliberate bugs (see docs/bugs.md).
+"""
 
 Cases = dict[str, tuple[str, str]]
 
 
 def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases:
-    """Return one case for each workload, so that the cases together inject every family.
+    """Assign fault families to workloads, one test case per workload, so that every family is injected.
 
-    Each core workload gets all core families. The other families are dealt to the other workloads, or to the core ones
-    if there are no others. That does not depend on the seed, so it also holds for shards with different seeds. The seed
-    only fills up the small mixes.
+    Each core workload gets all core families. The remaining families go round-robin to the other workloads, or to the
+    core workloads if there are no others. This does not depend on the seed, so CI shards with different seeds still
+    cover every family. The seed only picks extra families for cases with fewer than MIX_SIZE.
     """
     core = [name for name in workloads if name in CORE_WORKLOADS]
     basic = [name for name in families if core and name in CORE_FAMILIES]
@@ -49,7 +52,7 @@ def mixes(workloads: Sequence[str], families: Sequence[str], seed: int) -> Cases
 
 
 def on_request(workload: str, families: Sequence[str]) -> Cases:
-    """Return cases for families that mixes leave out. Those of connections share a run; the others get one each."""
+    """Return a test case for each given fault family, except that all connection faults share one case."""
     relayed = [name for name in families if FAMILIES[name].needs_relays]
     found = {name: (workload, name) for name in families if name not in relayed}
     return found | ({CONNECTIONS: (workload, ",".join(relayed))} if relayed else {})

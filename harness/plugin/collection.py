@@ -43,7 +43,7 @@ def uses_fixture(item: pytest.Item, name: str) -> bool:
 
 
 def _is_ours(item: pytest.Item, name: str) -> bool:
-    """Return whether a name means kingslayer's fixture, or a wrapper around it, and not the project's own thing."""
+    """Return whether a fixture name resolves to kingslayer's fixture, directly or through a wrapping fixture."""
     info = getattr(item, "_fixtureinfo", None)
     resolved = info.name2fixturedefs.get(name) if info else None
     node: Any = item if pytest.version_tuple >= (8, 1) else item.nodeid
@@ -70,7 +70,7 @@ def _suite_module(parent: pytest.Collector, path: Path) -> pytest.Module:
 
 
 class Collection:
-    """The plugin that adds the shipped suite, and lets tests without a cluster keep their network."""
+    """The pytest plugin that collects the built-in suite, and runs unrelated tests before the network is isolated."""
 
     def __init__(self, cluster: ClusterSession) -> None:
         self._cluster = cluster
@@ -114,13 +114,16 @@ class Collection:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        """Run the other tests first if the cluster takes the network away. Without root, there is no way back."""
+        """Move cluster tests to the end if starting the cluster puts pytest into a network namespace.
+
+        Without root, the process cannot leave that namespace, so later tests would have no network.
+        """
         if self._cluster.cuts_network:
             session.items.sort(key=needs_cluster)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Explain the failure of a test that another plugin has moved behind the start of the cluster."""
+        """Add a hint to a non-cluster test that failed after pytest entered the cluster's network namespace."""
         report = yield
         if report.failed and self._cluster.cuts_network and self._cluster.is_up and not needs_cluster(item):
             report.sections.append(("kingslayer", _NO_NETWORK))
@@ -136,7 +139,7 @@ class NeverEmpty:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
-        """Note whether the machines run, to see a test that asks for them with `getfixturevalue`."""
+        """Record whether the cluster is up before a test, to detect tests that start it through `getfixturevalue`."""
         self._was_up = self._cluster.is_up
 
     @pytest.hookimpl(wrapper=True)
@@ -157,7 +160,10 @@ class NeverEmpty:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Fail the session. With `--cluster` in the ini file's `addopts`, unit tests may still run alone."""
+        """Fail a passing session in which no test exercised the cluster.
+
+        A session of unit tests alone still passes if `--cluster` comes only from the ini file.
+        """
         if not (self._was_needed or options.is_typed(session.config)):
             return
         if session.exitstatus == pytest.ExitCode.OK and not self._has_tested and reports_results(session.config):
@@ -165,7 +171,7 @@ class NeverEmpty:
 
     @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Print the command that runs the suite."""
+        """If the session failed because nothing tested the cluster, say so, and print the command for the suite."""
         if self._has_failed:
             config = self._cluster.config
             words = ["--pyargs", suite.__name__, f"--cluster={config.nodes}", f"--cluster-system={config.system}"]

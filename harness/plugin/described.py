@@ -1,4 +1,4 @@
-"""A session of pytest with `--cluster` whose description has workers: the file itself is the test."""
+"""Collects a TOML file that describes worker programs, rather than servers, as a single pytest test."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from kingslayer.options.settings_files import describes_workers
 
 
 def has_workers(config: pytest.Config) -> bool:
-    """Return whether the session's system is a description with workers. An invalid file is reported later."""
+    """Return whether `--cluster-system` names a TOML file that describes worker programs; False if it is invalid."""
     with suppress(HarnessError):
         return describes_workers(options.system(config))
     return False
 
 
 class DescribedWorkers:
-    """The plugin that collects the description.
+    """The pytest plugin that collects a TOML description of worker programs as a test.
 
     Raises:
         pytest.UsageError: the file or an option is wrong.
@@ -68,7 +68,7 @@ class _Check(pytest.Item):
         complete(partial(self.parent.described.prepare, options.store(self.config), Log()), depth=0)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
-        """Return only the message of a verdict or a foreseen error: no Python of the user's is in the traceback."""
+        """Show verdicts and harness errors without a traceback, which would contain none of the user's code."""
         if isinstance(excinfo.value, AnomalyFound | Inconclusive | HarnessError):
             return str(excinfo.value)
         return super().repr_failure(excinfo, style)

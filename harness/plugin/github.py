@@ -19,7 +19,7 @@ def is_active() -> bool:
 
 
 def annotation(title: str, message: str, place: tuple[Path, int] | None = None) -> str:
-    """Return the command that shows an error. `place` is a file and a line, and counts only inside the repository."""
+    """Return an `::error` workflow command. `place` is (file, line), and is ignored outside the repository."""
     properties, workspace = {"title": title}, Path(os.environ.get("GITHUB_WORKSPACE") or Path.cwd())
     if place and place[0].is_relative_to(workspace):
         properties |= {"file": place[0].relative_to(workspace).as_posix(), "line": str(place[1])}
@@ -28,7 +28,7 @@ def annotation(title: str, message: str, place: tuple[Path, int] | None = None) 
 
 
 def inert(text: str) -> str:
-    """Under GitHub Actions, put a space into each `::` and `##[` that would begin a command."""
+    """Escape `::` and `##[` so that GitHub Actions does not run the text as a workflow command. No-op elsewhere."""
     return re.sub(r"(?m)(^[^\S\n]*:(?=:)|##(?=\[))", r"\1 ", visible(text)) if is_active() else text
 
 

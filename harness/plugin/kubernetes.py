@@ -17,7 +17,10 @@ from kingslayer.harness.subjects.cluster.registry import split_system
 
 
 def serve(config: pytest.Config, folder: Path) -> Iterator[ApiServer]:
-    """Yield a server that works in an empty folder. `--cluster-system=kubernetes` lets the session choose its build."""
+    """Start a Kubernetes API server in `folder`, and yield it.
+
+    With `--cluster-system=kubernetes`, the server has the version or binary that the session's options select.
+    """
     __tracebackhide__ = True
     Downloads.show()
     name, version = split_system(options.system(config))

@@ -42,7 +42,7 @@ class _AddUp(argparse.Action):
 
 
 def declare(parser: pytest.Parser) -> None:
-    """Declare the options. Each has a twin in the ini file."""
+    """Register the plugin's command-line options, and an equivalent ini setting for each."""
     group = parser.getgroup("kingslayer", "consistency tests on a real cluster (kingslayer)")
     try:
         for flag, (metavar, text) in _HELP.items():
@@ -83,7 +83,7 @@ def _given(config: pytest.Config, flag: str) -> str | None:
 
 
 def _from_file(config: pytest.Config, name: str) -> Any:
-    """Return a value of the configuration file. In native TOML, pytest 9 would accept only strings."""
+    """Read a setting from pytest's configuration file, converting the non-string TOML values that pytest 9 rejects."""
     try:
         return config.getini(name)
     except (TypeError, pytest.UsageError):
@@ -102,7 +102,7 @@ def is_on(config: pytest.Config, flag: str) -> bool:
 
 
 def is_typed(config: pytest.Config) -> bool:
-    """Return whether `--cluster` was given for this session, and not for all sessions in the ini file."""
+    """Return whether `--cluster` was given for this invocation, rather than by the ini file."""
     typed, usual = (
         any(str(word).partition("=")[0] == "--cluster" for word in words)
         for words in (config.invocation_params.args, config.getini("addopts"))
@@ -126,7 +126,7 @@ def system(config: pytest.Config) -> str:
 
 
 def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, Any]:
-    """Return the values that the session gives to the options of its runs, by key.
+    """Parse the `--cluster-*` options that configure runs, and return their values by option name.
 
     Raises:
         UsageError: a value is wrong.

@@ -1,4 +1,4 @@
-"""Schedules the tests of the built-in suite: side by side, within the time budget, and again with further seeds."""
+"""Schedules the built-in suite: runs tests in parallel, and spends any remaining time budget on extra seeds."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _is_case(item: pytest.Item) -> bool:
 
 
 def _rank(item: pytest.Item) -> int:
-    """Return the position of a test under a budget. The user's own tests come first."""
+    """Return a sort key that puts the user's own tests first, and then the suite's tests in BEST_FIRST order."""
     if not (_is_case(item) and isinstance(item, pytest.Function)):
         return -1
     name = item.callspec.params.get("each_scenario", item.callspec.id)
@@ -42,7 +42,7 @@ def _rank(item: pytest.Item) -> int:
 
 
 class Pacing:
-    """The plugin that gives each test of the suite its runner.
+    """The pytest plugin that schedules the built-in suite according to `--cluster-jobs` and `--cluster-budget`.
 
     Raises:
         pytest.UsageError: the budget or the number of jobs is wrong.
@@ -70,7 +70,7 @@ class Pacing:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        """With a budget, put the best tests first, and add the test that spends the rest of it."""
+        """With `--cluster-budget`, sort the tests by priority, and append a test that tries extra seeds."""
         if self._until_s < math.inf and (cases := [*filter(_is_case, session.items)]):
             session.items.sort(key=_rank)
 
@@ -83,7 +83,10 @@ class Pacing:
                 session.items[-1].add_marker(pytest.mark.timeout(0))
 
     def runner(self, request: pytest.FixtureRequest) -> RunShipped:
-        """Return the runner of a test, or skip the test if the time is over. The first test always runs."""
+        """Return the `run_workload` function for a suite test, or skip the test if the time budget is used up.
+
+        The first test is never skipped.
+        """
         item, items = request.node, request.session.items
         if item not in self._awaiting:
             if self._has_begun and self._is_late():
@@ -93,7 +96,7 @@ class Pacing:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Add the cases that failed with a further seed to the report, for `--lf`. xdist passes the report on."""
+        """Attach the cases that failed with an extra seed to the test report, so that `--lf` can rerun them."""
         report = yield
         if self._failed_seeds:
             vars(report)["failed_seeds"], self._failed_seeds = self._failed_seeds, {}
@@ -101,7 +104,7 @@ class Pacing:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_teardown(self, item: pytest.Item) -> None:
-        """Remove the clusters after the last test that waits for one."""
+        """Remove the background clusters once the last test that uses them has finished."""
         if item in self._awaiting:
             self._awaiting.remove(item)
             if not self._awaiting:
@@ -152,7 +155,7 @@ class Pacing:
         return self._cluster.cases(case.nodeid.partition("[")[0], further).get(case.callspec.id, own)
 
     def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
-        """Repeat the cases as sessions with the next seeds would. In the end, raise the worst failure."""
+        """Repeat the cases with successive seeds until the time budget is used up, then raise the worst failure."""
         __tracebackhide__ = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
         failures: list[BaseException] = []
@@ -169,7 +172,7 @@ class Pacing:
             pytest.skip("no further seed gave a valid run")
 
     def _rounds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> Iterator[BaseException]:
-        """Run the cases with one seed after another, and yield the failures. Give up if no run of a round works."""
+        """Run all cases once per seed, and yield the failures. Stop early if every run of a seed ends in an error."""
         session, item, further = request.session, request.node, 0
         while not (self._is_late() or session.shouldstop):
             reported = len(item.user_properties)
@@ -182,7 +185,10 @@ class Pacing:
                 return
 
     def _repeat(self, item: pytest.Item, case: pytest.Item, further: int) -> list[BaseException]:
-        """Run one case, and return its failure. A valid run is deleted, or a night would fill the disk."""
+        """Run one case with its seed increased by `further`, and return a list with its failure, if any.
+
+        The files of a valid run are deleted, so that a long session does not fill the disk.
+        """
         __tracebackhide__ = True
         workload, nemesis = self._arguments(case, further)
         try:

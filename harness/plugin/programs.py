@@ -16,11 +16,11 @@ from kingslayer.harness.subjects.maelstrom.run import MaelstromResult, run
 
 
 class Maelstrom:
-    """Tests programs for one test.
+    """The callable behind the `maelstrom` fixture, which runs a Maelstrom test on a program.
 
     Args:
         store: the folder that keeps the runs.
-        session: after Ctrl-C, it stops once the test is reported. Without a session, pytest exits at once.
+        session: the pytest session to stop after Ctrl-C, once the test is reported. With None, pytest exits at once.
         defaults: values of options that a call leaves out.
     """
 
@@ -34,7 +34,7 @@ class Maelstrom:
 
         Args:
             program, args: the command of a node.
-            nodes: how many there are, or their names with commas.
+            nodes: the number of nodes, or their comma-separated names.
             flags: those of `kingslayer maelstrom test`, such as workload="broadcast" or time_limit=20.
 
         Raises:

@@ -37,7 +37,7 @@ class TimedOut(Exception):
 
 
 class RunWorkload:
-    """Runs workloads for one test. Call it as often as the test needs.
+    """The callable behind the `run_workload` fixture. A test may call it several times.
 
     Args:
         config: the defaults of every run.
@@ -71,7 +71,7 @@ class RunWorkload:
         """Start the system without data, run a workload on it under faults, and check what the clients saw.
 
         Args:
-            workload: its name.
+            workload: the name of the workload.
             system: with `backend="simulated"`, this system is simulated, and needs no `--cluster`.
             seeds: do simulated runs with this many seeds, from `seed` on, until one is invalid.
             given: options of `kingslayer run`, such as `nemesis="partition,kill"`, `time_limit=20` or
@@ -79,7 +79,8 @@ class RunWorkload:
                 `--cluster-seed` and the test's id, and the `interval` is short enough to give each family its turn.
 
         Returns:
-            The run: its summary, history and folder. Of several, the first one that is invalid, or else the first one.
+            The run: its summary, history and folder. With several seeds, this is the first invalid run, or else the
+            first run.
 
         Raises:
             AnomalyFound: the system broke a promise.
@@ -175,7 +176,7 @@ class RunWorkload:
         self._item.session.shouldstop = why
 
     def _known(self, result: Result) -> str:
-        """Return why the anomalies of a run do not fail the test; "" if they do."""
+        """Return the xfail reason if a run's anomalies are all known findings. This base class always returns ""."""
         return ""
 
     def _derived_seed(self) -> int:
@@ -192,7 +193,7 @@ class RunWorkload:
 
     @property
     def _pyargs(self) -> bool:
-        """Whether the test is named by its module. One outside of pytest's root folder has no path in its id."""
+        """Whether replaying the test needs `--pyargs`, as it does for a test outside pytest's rootdir."""
         return bool(self._item.config.option.pyargs) or self._item.nodeid.startswith("::")
 
     def _replay(self) -> str:
@@ -200,7 +201,7 @@ class RunWorkload:
 
 
 def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
-    """Return a signature with a keyword for each option of a run in place of its last parameter."""
+    """Replace a signature's `**kwargs` with one keyword-only parameter for each run option."""
     *named, _ = signature.parameters.values()
     keys = [*(key for key in OPTIONS if key != "workload"), *(each.alias for each in OPTIONS.values() if each.alias)]
     keywords = [inspect.Parameter(key, inspect.Parameter.KEYWORD_ONLY, default=None) for key in keys]

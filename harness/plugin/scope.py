@@ -65,7 +65,10 @@ OF_FACETS: Final = {
 
 
 def scope_of(system: System, impossible: Mapping[str, str]) -> Scope:
-    """Return the scope of a session. `impossible` has the reason for each family that cannot be injected."""
+    """Return which workloads, fault families and scenarios the suite can run on a system, and why not the others.
+
+    `impossible` maps each fault family that cannot be injected to the reason.
+    """
     fitting, lacking = fitting_workloads(system), "the system's client lacks the operations"
     reasons = dict.fromkeys(unmixed(system, impossible), "not in the system's `survives`") | dict(impossible)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}

@@ -47,7 +47,7 @@ _SEEDS: Final = "kingslayer/seeds"
 
 
 class Downloads(logging.Handler):
-    """Prints what is fetched or built, which can take a minute the first time, and a sandbox's capabilities.
+    """A log handler that prints download and build progress, and a sandbox container's Linux capabilities.
 
     It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
     """
@@ -70,7 +70,7 @@ class Downloads(logging.Handler):
 
 
 class ClusterSession:
-    """The plugin's state, and its hooks that need a cluster.
+    """The pytest plugin that owns the shared cluster, and chooses the test cases and seeds of a `--cluster` session.
 
     Args:
         session: the system and the backend.
@@ -132,7 +132,7 @@ class ClusterSession:
 
     @property
     def has_machines(self) -> bool:
-        """Whether its runs share machines that tests can reach. In a sandbox, each run has its own."""
+        """Whether runs share nodes that tests can reach directly. False if each run has its own sandbox."""
         return self._session.sandbox is None
 
     def bring_up(self) -> StandingCluster:
@@ -149,7 +149,7 @@ class ClusterSession:
         return self._cluster
 
     def _leave_sandbox(self) -> None:
-        """Change to a backend whose nodes this process reaches, for all further tests. Without one, skip the test."""
+        """Switch from the sandbox to a backend whose nodes pytest can reach, or skip the test if none works."""
         try:
             session = Session.open(self._asked, Log())
         except HarnessError as error:
@@ -167,11 +167,14 @@ class ClusterSession:
         self._cluster.close()
 
     def seed_of(self, test: str) -> int:
-        """Return the seed from which the runs of a test derive theirs."""
+        """Return a test's base seed: the session's seed, or the one with which the test last failed if it is rerun."""
         return self._seeds.get(test, self.config.seed)
 
     def cases(self, test: str = "", further: int = 0) -> cases.Cases:
-        """Return the parameters for a test that takes `each_nemesis`. `further` is added to the seed."""
+        """Return the parameters of a test that takes `each_nemesis`, as {case id: (workload, fault families)}.
+
+        `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
+        """
         names = self._workloads
         if self._matrix:
             return cases.matrix(names, (self._families or ["none"]) if self._chosen else ["none", *self._families])
@@ -182,7 +185,7 @@ class ClusterSession:
         return found
 
     def _remaining_families(self) -> list[str]:
-        """Return the families that fit the system, and that neither a mix nor a scenario injects."""
+        """Return the applicable fault families that no workload test and no scenario test injects."""
         played = (scenarios.shipped(case.values[1]) for case in self.scenario_cases() if not case.marks)
         done = {*self._families, *(name for scenario in played for name in scenario.families())}
         done |= {IDLE, *unmixed(self.system, self.impossible)}
@@ -194,7 +197,10 @@ class ClusterSession:
         ]
 
     def scenario_cases(self) -> list[Any]:
-        """Return the cases of a test that runs for each scenario. One that does not fit is skipped, with the reason."""
+        """Return a `pytest.param(workload, scenario)` for each scenario test.
+
+        Inapplicable ones are marked as skipped.
+        """
         system, fitting, found = self._session.system, self._workloads, []
         for name in scenarios.FILES if self.has_scenarios else ():
             scenario = scenarios.shipped(name)
@@ -214,7 +220,10 @@ class ClusterSession:
         return RunWorkload(config, item, self._store, self._cluster, self._given, self._interval_s)
 
     def suite_runner(self, item: pytest.Item, test: str, further: int = 0) -> RunShipped:
-        """Return the function with which `item` runs the suite's case `test`. `further` is added to the seed."""
+        """Return the `run_workload` function for the suite test with the id `test`.
+
+        Its runs are reported under `item`, and `further` is added to its seed.
+        """
         config = replace(self.config, seed=self.seed_of(test) + further)
         runner = RunShipped(config, item, self._store, self._cluster, self._given, self._interval_s)
         runner.test = test
@@ -241,7 +250,10 @@ class ClusterSession:
                 self.config, self._asked = replace(self.config, seed=latest), replace(self._asked, seed=latest)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Record the seed of a failed test. For `--lf`, a failure with a further seed belongs to its original case."""
+        """Remember the seed of a failed test for `--lf`.
+
+        A failure with an extra seed is stored under the repeated test.
+        """
         if seeds := getattr(report, "failed_seeds", None):
             self._failed = seeds | self._failed
             self._last_failed.update(dict.fromkeys(seeds, True))

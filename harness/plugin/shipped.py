@@ -32,14 +32,17 @@ from kingslayer.options.config import RunConfig
 from kingslayer.workloads import suite
 
 DENSE: Final = {"hot_keys": "6"}
-"""Options for the workloads that have them."""
+"""Workload options that concentrate the load on a few keys. They apply to each workload that accepts them."""
 RATE: Final = 100.0
-"""Operations a second, unless the user sets a rate. Three times as many find hardly more deliberate bugs."""
+"""The suite's default rate, in operations per second. Tripling it detects hardly any more deliberate bugs."""
 MIX_S_MIN: Final = 8.0
-"""Enough for three faults, with time for the cluster to recover between them."""
+"""The minimum length of a run with mixed faults: enough for three faults, with recovery between them."""
 STRETCH: Final = 2
 LONGER: Final = 3
-"""A run that missed its situation is repeated, LONGER times as long. On real nodes it is STRETCH times as slow."""
+"""The factor by which the time limit grows when a run is retried because its faults missed their target state.
+
+On real nodes, the retry also adds STRETCH to the factor that slows the scenario down.
+"""
 UNFIT: Final = "the scenario does not fit"
 UNFIT_FAULT: Final = "the fault does not fit"
 MISSED: Final = "the scenario could not test for the bug that it targets"
@@ -48,7 +51,7 @@ STOPPED: Final = "not run: the session was interrupted"
 
 
 def is_shipped(item: pytest.Item | pytest.Collector) -> bool:
-    """Return whether a test is the shipped suite's, under whatever name pytest has imported it."""
+    """Return whether a test or collector belongs to the built-in suite."""
     return is_suite(item.path)
 
 
@@ -58,7 +61,7 @@ def is_suite(path: Path) -> bool:
 
 
 class RunShipped(RunWorkload):
-    """Runs one case of the shipped suite. A user's own test fails for every anomaly: it may be about that one.
+    """The `run_workload` function of the built-in suite. Unlike in users' tests, published bugs are xfailed.
 
     Attributes:
         test: the id of the case. It differs from the id of the running test when that test tries further seeds.
@@ -70,11 +73,14 @@ class RunShipped(RunWorkload):
     _took_s = 0.0
 
     def planned(self, workload: str, nemesis: str) -> RunConfig:
-        """Return the run that a call with these arguments would do."""
+        """Return the run configuration for a workload and its faults, without starting the run."""
         return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
 
     def second_attempt(self, config: RunConfig) -> RunConfig | None:
-        """Return the longer retry of a run that missed its situation; None if the run gets no further retry."""
+        """Return a longer, slower configuration for retrying a run whose faults missed their target state.
+
+        Return None if the run is itself a retry, or has only ordinary faults.
+        """
         if config.stretch != self._config.stretch or not self._may_miss(config):
             return None
         return replace(
@@ -86,7 +92,10 @@ class RunShipped(RunWorkload):
         )
 
     def _may_miss(self, config: RunConfig) -> bool:
-        """Return whether a run needs a certain situation or kind of server: a scenario, or a family outside `all`."""
+        """Return whether a run's faults may turn out to be inapplicable without that failing the test.
+
+        This holds for scenarios, and for fault families outside `all` that the user did not ask for.
+        """
         if scenario_in(config.nemesis):
             return True
         is_special = any(name in FAMILIES and FAMILIES[name].why_not_in_all for name in config.nemesis)
@@ -142,7 +151,7 @@ class RunShipped(RunWorkload):
             pytest.skip(str(error))
 
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
-        """Do a run, and a second one if the first misses its situation."""
+        """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
         reported, scenario = len(self._item.user_properties), scenario_in(config.nemesis)
         try:

@@ -21,7 +21,7 @@ from kingslayer.options.config import RunConfig
 
 POLL_S: Final = 0.05
 JOBS_MAX: Final = 8
-"""More clusters would hardly shorten the suite, and could exhaust the memory before the first look at the load."""
+"""The maximum number of parallel clusters. More would save little time, and could exhaust memory at start-up."""
 
 
 class _Queue:
@@ -40,7 +40,7 @@ class _Queue:
 
 
 class _Executor(LocalExecutor):
-    """Keeps an error with the run that caused it, and remembers a signal even while the pool closes."""
+    """A LocalExecutor that can cancel single runs, turns errors into outcomes, and records whether a signal arrived."""
 
     def __init__(self, store: Path, jobs: int | Callable[[], int], parts: frozenset[str]) -> None:
         super().__init__(store, jobs, reuses=True, usual_parts=parts)
@@ -64,12 +64,12 @@ class _Executor(LocalExecutor):
 
 
 class SideBySide:
-    """Runs that go on in the background until `close`. Meanwhile, Ctrl-C ends all of them early and raises nothing.
+    """Executes runs in parallel in the background until `close`. Ctrl-C stops them without raising an exception.
 
     Args:
         jobs: the number of clusters; 0 adapts it to the machine's load.
         until_s: no run begins after this value of `time.monotonic`.
-        second_attempt: returns the run that follows one which missed its situation, if any.
+        second_attempt: returns the configuration with which to retry a run whose faults missed, or None for no retry.
     """
 
     def __init__(

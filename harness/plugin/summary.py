@@ -31,7 +31,7 @@ from kingslayer.text.printable import one_line, visible
 from kingslayer.workloads import suite
 
 VALID_LINES_MAX: Final = 20
-"""If a session has more valid runs, only `-v` lists them."""
+"""The maximum number of valid runs that the terminal summary lists without `-v`."""
 _SAVE_EVERY_S: Final = 10.0
 _COLOURS: Final = {"valid": "green", "invalid": "red"}
 
@@ -51,7 +51,10 @@ class SessionSummary:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
-        """Start the page, unless only the ini file asks for a cluster: such a session may have only unit tests."""
+        """Write the initial results page if `--cluster` is on the command line.
+
+        If the option comes from the ini file, the page waits for the first cluster test, because there may be none.
+        """
         if options.is_typed(self._config):
             self._begin()
 
@@ -100,7 +103,7 @@ class SessionSummary:
 
     @pytest.hookimpl(trylast=True)
     def pytest_unconfigure(self) -> None:
-        """Let GitHub's runner obey commands again."""
+        """Re-enable GitHub Actions workflow commands if this plugin has disabled them."""
         if self._token:
             self._print(f"::{self._token}::")
 
@@ -140,7 +143,7 @@ class SessionSummary:
             self._last_line = f"the results were not stored: {getattr(error, 'message', error)}"
 
     def _details(self) -> Iterator[tuple[str, str]]:
-        """Yield a line and its verdict for each run, and for each reason for which scenarios were skipped."""
+        """Yield (summary line, verdict) for each run, and (summary line, "") for notes and skipped scenarios."""
         runs = [run for runs in self._tally.runs.values() for run in runs]
         valid = sum(run.verdict == "valid" for run in runs)
         if is_brief := valid > VALID_LINES_MAX and self._config.option.verbose < 1:
@@ -156,7 +159,10 @@ class SessionSummary:
         yield from ((f"SKIPPED  {', '.join(names)}: {why}", "") for why, names in unplayed.items())
 
     def _tell_github(self, overview: Overview) -> None:
-        """Annotate the failures. Then switch commands off, because pytest is about to print what servers have said."""
+        """Write GitHub Actions annotations and the step summary.
+
+        Also disable workflow commands, because pytest is about to print untrusted server output.
+        """
         failed = {test: case for test, case in self._tally.cases.items() if case.state == "failed"}
         commands = [github.annotation(case.id, case.why, self._tally.places.get(test)) for test, case in failed.items()]
         if not failed and overview.records[0].exit_code:

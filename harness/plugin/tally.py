@@ -35,10 +35,10 @@ _UNRUN: Final = "kingslayer_unrun"
 
 
 class Tally:
-    """The plugin that notes the tests that use the cluster, and all failures.
+    """The pytest plugin that records the outcome of each cluster test, and of any other test that fails.
 
     Attributes:
-        cases, runs: by the id of the test.
+        cases, runs: the outcome and the runs of each test, by node id.
         places: the file and line of each failed test of the user's.
     """
 
@@ -59,7 +59,7 @@ class Tally:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_node_collection_finished(self, ids: Sequence[str]) -> None:
-        """Note the suite's tests at once, because an interrupted worker may not send its notes."""
+        """Register the suite's tests when an xdist worker collects them, in case the worker dies before reporting."""
         self._expect((test for test in ids if test.startswith(f"{suite.__name__}::")), UNREACHED)
 
     @pytest.hookimpl(optionalhook=True)
@@ -75,7 +75,7 @@ class Tally:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Mark the report of a test that needs the cluster. `-v` prints the reason for a skip, so escape that."""
+        """Flag the report of a cluster test, and escape GitHub workflow commands in its skip reason."""
         report = yield
         if needs_cluster(item):
             vars(report)["needs_cluster"] = True
@@ -85,7 +85,7 @@ class Tally:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Note a phase of a test. An anomaly stays a failure, even if another plugin repeats the test."""
+        """Record a test's outcome and runs. An anomaly stays a failure even if a rerun plugin retries the test."""
         test = report.nodeid
         self._add_runs(test, report.user_properties)
         has_anomaly = any(run.verdict == "invalid" for run in self.runs.get(test, ()))
@@ -145,7 +145,7 @@ def _stored(run: RunProperties) -> Outcome | None:
 
 
 def _unstored(run: RunProperties) -> Outcome:
-    """Return what the properties say about a run that has no folder."""
+    """Rebuild a run's Outcome from its JUnit properties, for a run whose folder is not in the store."""
     system, _, version = run.system.rpartition(":")
     config = RunConfig(
         system=system,

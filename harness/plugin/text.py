@@ -58,12 +58,12 @@ class RunProperties(NamedTuple):
 def describe(
     test: str, config: RunConfig, seconds: float, result: Result | None, error: BaseException | None = None
 ) -> RunProperties:
-    """Return a run's properties.
+    """Return the JUnit properties of a run.
 
     Args:
         test: the id of the test that started it.
-        config: with every default filled in.
-        seconds: from its start to its verdict.
+        config: the run's configuration, with all defaults filled in.
+        seconds: the time from the run's start to its verdict.
         result: None if the run ended without a verdict.
         error: what ended such a run.
     """
