@@ -1,4 +1,4 @@
-"""A fingerprint of the code that a batch tests. Runs of another build prove nothing, so the batch starts over."""
+"""Fingerprints the code under test, so that an interrupted batch resumes only if that code is unchanged."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
 
 
 def _of_system(config: RunConfig) -> Iterator[Path]:
-    """Yield the description, module or test of a run, the files that it names, and the code around it."""
+    """Yield the files of a user-defined system: its definition, the files that this mentions, and nearby code."""
     if config.subject == CLUSTER and not config.system.endswith(".toml"):
         find_system(config.system)
         source = Path(sys.modules[config.system.partition(":")[0]].__file__ or "").absolute()

@@ -1,4 +1,4 @@
-"""The grid of a campaign or a night: plans its rows, and renders their results as a table and as HTML."""
+"""Plans a campaign's combinations of system, workload and faults, and renders the results as a table and as HTML."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The results of one combination of system, workload and faults.
 
     Attributes:
-        system: with its version, if one was given.
+        system: the system's name, with its version if one was given.
         nemesis: the families of faults, joined by commas, or "none".
         runs: number of runs.
         verdicts: number of runs with each verdict, the worst verdict first.
@@ -63,7 +63,7 @@ def plan(
     nemeses: Sequence[tuple[str, ...]],
     values: Mapping[str, Any],
 ) -> list[RunConfig]:
-    """Return the configurations of the rows of a campaign.
+    """Return one run configuration for each combination of system, workload and faults.
 
     Args:
         systems: as on the command line, such as "etcd:3.5.1".
@@ -86,7 +86,7 @@ def plan(
 
 
 def check(config: RunConfig) -> None:
-    """Validate a row's configuration before the first run starts.
+    """Validate one of a campaign's run configurations before any run starts.
 
     Raises:
         UsageError: the row is not possible.

@@ -1,6 +1,6 @@
 """Executes a run in a child process, as `kingslayer run … --json`.
 
-So a run that crashes or enters network namespaces does not affect others, and each has a command that repeats it.
+This isolates runs that crash or enter network namespaces, and gives each run a command line that reproduces it.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class _Timed(subprocess.Popen[bytes]):
 
 
 class Child:
-    """The process of one run. It has a session of its own, so only the pool sends it signals.
+    """The subprocess of one run. It runs in its own process session, so the terminal's Ctrl-C does not reach it.
 
     Args:
         store: keeps the run; None keeps nothing.

@@ -29,7 +29,7 @@ from kingslayer.text.extras import install_extra
 CONNECT_S: Final = 10.0
 POLL_S: Final = 0.1
 NO_WORKER_S: Final = 300.0
-"""How long a night waits while the scheduler has no worker."""
+"""How long to wait for a dask worker before giving up, if the scheduler has none."""
 _RESUME: Final = "the finished runs are stored; run the same command again to resume"
 
 
@@ -84,7 +84,7 @@ class DaskExecutor:
         return self._slots
 
     def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run on a worker, and put its files into the store. After `stop`, nobody waits for the run."""
+        """Execute a run on a dask worker, and copy its files into the store. Return None if `stop` is called first."""
         names = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
         faults = b"".join(Path(name).read_bytes() for name in names)
         with self._asking():
@@ -101,7 +101,7 @@ class DaskExecutor:
         return outcome.stored(unpacked, self._store) if packed and self._store else outcome
 
     def stop(self, number: int = signal.SIGINT) -> None:
-        """Give up the runs that are not done. Their workers end them by themselves."""
+        """Stop waiting for unfinished runs. They continue on their dask workers until they end."""
         self.is_stopped = True
 
     def close(self) -> None:

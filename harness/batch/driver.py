@@ -38,8 +38,8 @@ def drive(
 
     Args:
         configs: the runs to execute; may be infinite.
-        journal: gets each outcome as soon as it is there. A run that a signal has cut short does not count, unless it
-            has found an anomaly, so it is repeated when the batch resumes. Without a journal, outcomes come in order.
+        journal: records each outcome on completion. An interrupted run without an anomaly is not recorded, so it is
+            repeated when the batch resumes. Without a journal, outcomes are yielded in the order of `configs`.
         until_s: no run begins after this value of `time.monotonic`.
         accept: may change an outcome before it is recorded, or return None to drop it.
         is_search: the runs are variations of one test, so they end if the first ones are all errors.

@@ -55,8 +55,9 @@ class LocalExecutor:
         store: keeps the runs; None keeps nothing.
         jobs: number of runs at a time, or a function that returns the present number.
         shows_progress: children write their progress to stderr.
-        reuses: real runs share standing clusters. All must have the same system, version and backend, and a store.
-        usual_parts: every standing cluster has these parts, so that more runs can share it.
+        reuses: whether real runs reuse running nodes. This needs a store, and one system, version and backend for all
+            runs.
+        usual_parts: the node instrumentation that every reused cluster gets, so that more runs can share it.
     """
 
     def __init__(
@@ -99,7 +100,10 @@ class LocalExecutor:
         return outcome
 
     def _warm(self, machines: Machines | None) -> Warm:
-        """Return an idle process with these machines, or a new one. At IDLE_MAX, the oldest idle one is reused."""
+        """Return an idle worker process whose cluster matches `machines`, or start a new process.
+
+        If none matches and IDLE_MAX processes are idle, reassign the oldest one instead.
+        """
         with self._choosing:
             fitting = [process for process in self._idle if process.machines == machines]
             if not fitting and len(self._idle) < IDLE_MAX:
@@ -151,14 +155,14 @@ class LocalExecutor:
                 process.send_signal(signal.SIGINT)
 
     def close(self) -> None:
-        """End the warm processes."""
+        """Stop the idle worker processes that were kept for reuse."""
         with ThreadPoolExecutor() as threads:
             [*threads.map(Warm.close, self._idle)]
         self._idle.clear()
 
 
 def _ended(config: RunConfig, runner: Child | Rerun | Warm, why: str) -> Outcome:
-    """End a run that is over its limit. It is an error, unless it has found an anomaly."""
+    """Interrupt a run that exceeded its hard timeout. Return an error outcome, unless the run found an anomaly."""
     runner.process.send_signal(signal.SIGINT)
     with suppress(TimeoutError):
         outcome = runner.outcome(GRACE_S)

@@ -22,12 +22,12 @@ class Outcome(msgspec.Struct, frozen=True):
     """One run: its configuration, its result, and how many seconds it took.
 
     Attributes:
-        variant: tells rows apart that differ only in other settings than system, workload and faults.
+        variant: a label that distinguishes configurations with the same system, workload and faults.
         faults: overrides the name of the faults in its row, such as the main family in a hunt.
         processor_s: the CPU time of its process tree, without servers in containers or on other hosts.
         is_refused: the run is not possible as configured. The error of the summary says why.
-        others: if a test did several runs, `summary` is the worst. These have an anomaly or a crashed checker, too.
-        warnings: what a run that gave no verdict has said, such as where the logs of a failed boot are.
+        others: the summaries of a test's other runs that had an anomaly or a checker crash. `summary` is its worst run.
+        warnings: the warnings of a run that ended without a verdict, such as where the logs of a failed boot are.
     """
 
     config: RunConfig
@@ -70,7 +70,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return False
 
     def require_possible(self) -> Outcome:
-        """Return this outcome, unless the run was refused.
+        """Return this outcome, or raise if the run's configuration was rejected as unsupported.
 
         Raises:
             UsageError: the run was refused.
@@ -118,7 +118,7 @@ def files_of(folder: Path) -> dict[str, bytes]:
 
 
 def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
-    """Return the system with its version, the workload with its variant, and the families of faults."""
+    """Return the (system, workload, faults) labels under which a run appears in a campaign's results."""
     if not config.workload:
         return config.system, "test", "its own"
     return config.system_and_version(), f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"

@@ -29,9 +29,10 @@ class ExecutorConfig(NamedTuple):
         *,
         reuses: bool = False,
     ) -> Pool:
-        """Return a pool that puts its runs into a store; None keeps nothing.
+        """Return a local or dask pool that saves its runs in `store`, or discards them if `store` is None.
 
-        On this machine, `slots` replaces `jobs`, and the runs may share clusters: see LocalExecutor.
+        For a local pool, `slots` returns the current concurrency and overrides `jobs`; `reuses` lets runs share
+        clusters.
 
         Raises:
             HarnessError: the scheduler cannot be used.
@@ -42,10 +43,12 @@ class ExecutorConfig(NamedTuple):
 
     @contextmanager
     def checking(self) -> Iterator[None]:
-        """Wrap a local check of a run. With a scheduler, ignore ClusterError: only the workers need a backend.
+        """Return a context for validating a run locally.
+
+        With dask, it suppresses errors about missing local backends.
 
         Raises:
-            UsageError: this operating system has no pool, so nothing should be prepared for one.
+            UsageError: this operating system does not support batches of runs.
         """
         require_posix(MANY_RUNS)
         try:

@@ -17,7 +17,7 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 
 POLL_S: Final = 0.5
-"""How often the pool asks whether it has more slots."""
+"""How often the pool checks whether its executor can take more runs."""
 MANY_RUNS: Final = "doing many runs in one command"
 _THREADS_MAX: Final = 10_000
 

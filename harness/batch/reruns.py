@@ -24,7 +24,7 @@ from kingslayer.options.config import RunConfig
 
 
 class Rerun:
-    """The process of one run. It has the arguments and the methods of children.Child."""
+    """A subprocess that reruns the user's test or script. It has the same interface as children.Child."""
 
     def __init__(self, config: RunConfig, store: Path | None = None) -> None:
         self._config, self._store, self._files = config, store, ExitStack()

@@ -27,7 +27,7 @@ class Scratch(NamedTuple):
 def scratch_folder(again_s: float = 0.0) -> Iterator[Scratch]:
     """Make a folder, and remove it at the end of the block, or when all processes that hold it have died.
 
-    In that case it is removed once more after `again_s`, for the sake of processes that write there without holding it.
+    In the second case, the removal is repeated after `again_s`, in case an orphaned process has written more files.
     """
     folder, quiet = tempfile.TemporaryDirectory(prefix="kingslayer-"), subprocess.DEVNULL
     with subprocess.Popen(  # noqa: S603

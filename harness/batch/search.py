@@ -51,7 +51,7 @@ def search_within(
 
     Raises:
         UsageError: time is not virtual on this backend, or the runs are not possible as configured.
-        ContractError: that run is valid when it is repeated.
+        ContractError: the failing seed gave a valid run when it was repeated.
     """
     if not (config.exact or is_simulated(config)):
         where = f"the backend {config.backend}" if config.backend else "real clusters"
@@ -89,7 +89,9 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
 def _worst(
     first: RunConfig, seeds: int, until_s: float, found: Counter[str], log: Callable[[str], None]
 ) -> tuple[RunConfig, Summary] | None:
-    """Return the first invalid run, or else the first one that is not valid. `found` counts the verdicts.
+    """Try successive seeds, and return the first invalid run, or else the first unjudged one.
+
+    `found` counts verdicts.
 
     Raises:
         KeyboardInterrupt: it was interrupted.

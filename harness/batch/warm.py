@@ -41,7 +41,7 @@ Machines = tuple[int, frozenset[str]]
 
 
 def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -> Machines | None:
-    """Return how many machines a run of a cluster needs, and with which parts; None if it is simulated."""
+    """Return the cluster that a run needs as (node count, node instrumentation), or None if the run is simulated."""
     if is_simulated(config):
         return None
     return config.nodes, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())
@@ -50,7 +50,7 @@ def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -
 class Warm:
     """A handle to a reusable worker process. It inherits `sys.path`, so it can import a user's system.
 
-    It ends with the thread that made it, also after `kill -9`.
+    The process exits when the thread that created it ends, even if the parent is killed with SIGKILL.
 
     Args:
         machines: what its last run needed, see `machines_for`.
@@ -131,7 +131,7 @@ def serve(descriptor: int, parent_pid: int) -> None:
 
 
 class _Runs:
-    """The state that the runs of one process share: a temporary store, and the standing cluster."""
+    """The state that a worker process keeps between runs: a temporary store, and a reusable cluster."""
 
     def __init__(self) -> None:
         self._scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
@@ -139,7 +139,7 @@ class _Runs:
         self.warnings: list[str] = []
 
     def run(self, config: RunConfig, store: Path | None, parts: frozenset[str] | None) -> tuple[Summary, bool]:
-        """Return the summary of a run, and whether it was refused."""
+        """Execute a run, and return (summary, whether its configuration was rejected as a usage error)."""
         self.warnings.clear()
         try:
             if store is None:

@@ -48,9 +48,9 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The user's settings for a hunt. An unfinished hunt with equal settings is resumed.
 
     Attributes:
-        system: as users type it.
-        workloads, faults: the names to choose among; faults are families and scenarios.
-            Empty: all that are possible and promised.
+        system: the system as on the command line, such as "etcd:3.5.1".
+        workloads, faults: the names to choose from; a fault is a family or a scenario. Empty means all that the system
+            supports and claims to tolerate.
         values: the options that all runs share, by key.
     """
 
@@ -68,7 +68,7 @@ class Choice(NamedTuple):
 
 
 class _Turn(NamedTuple):
-    """One entry of a round: a scenario or main fault family, and the recipe for the run's other settings."""
+    """A template for one run: its scenario or main fault family, and the candidate values of its other settings."""
 
     main: str
     recipe: Recipe
@@ -80,7 +80,7 @@ class Chooser:
     Attributes:
         base: a run without faults, with the settings that all runs share.
         workloads, families, scenarios: the candidates for each run.
-        left_out: the possible families under which the system promises nothing, each with the reason.
+        left_out: the fault families that are skipped because the system does not claim to tolerate them, with reasons.
 
     Raises:
         UsageError: a name or an option is wrong, or no run is possible.
@@ -170,7 +170,10 @@ class Chooser:
         return reasons[0] if all(reasons) else ""
 
     def _possible(self, names: Sequence[str], run: Callable[[str], RunConfig], *, is_named: bool) -> list[str]:
-        """Filter out the names whose runs are impossible. Raise if none is left, or if the user named such a one."""
+        """Return the names for which `run(name)` is a supported configuration.
+
+        Raise UsageError if none is supported, or if the user chose the names (`is_named`) and any is unsupported.
+        """
         refusals = {name: self._refusal(run(name)) for name in names}
         errors = [error for error in refusals.values() if error is not None]
         if errors and (is_named or len(errors) == len(refusals)):
@@ -235,7 +238,10 @@ class Chooser:
         raise last or UsageError(f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis")
 
     def _turns(self) -> list[_Turn]:
-        """Return the turns of one round: each scenario, each family, and each applicable regression recipe."""
+        """Return the run templates that the hunt cycles through, each repeated according to its weight.
+
+        There is one for each scenario, each fault family, and each applicable regression recipe in swarm.toml.
+        """
         data, general = swarm(), self._for_system(swarm().general)
         turns = [
             _Turn(name, general.but({**data.scenarios, "workloads": each.facts.workloads, "small": [each.facts.small]}))
@@ -258,7 +264,7 @@ class Chooser:
         return recipe
 
     def _is_promised(self, config: RunConfig, main: str) -> bool:
-        """Return whether the system must survive a scenario or family. It must if the user named that fault."""
+        """Return whether the system claims to tolerate the scenario or family `main`, or the user asked for it."""
         names = self.scenarios[main].families() if main in self.scenarios else [main]
         asked = (NONE, *self._hunt.faults)
         return main in asked or all(name in asked or not why_unpromised(config, name) for name in names)

@@ -17,7 +17,9 @@ from kingslayer.harness.batch.night.sightings import Sighting
 
 
 class Group(NamedTuple):
-    """New findings that probably have one cause: the kinds in `others` appeared only in runs that have the `identity`.
+    """New findings that probably share one cause.
+
+    `identity` is the main anomaly. `others` lists the anomaly kinds that appeared only in runs with the main anomaly.
 
     Attributes:
         store: the folder of the smallest such run.
@@ -57,7 +59,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def identity(self) -> Identity:
-        """The identity of its first anomaly."""
+        """The kind, log message and function of the anomaly for which the regression test was written."""
         return Identity(self.kinds[0], self.message, self.place)
 
     @property

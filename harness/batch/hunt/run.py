@@ -38,7 +38,10 @@ from kingslayer.text.quoting import command_line
 SHRINK_SHARE: Final = 0.25
 SHRINK_SHARE_MAX: Final = 0.5
 SHRINK_S_MAX: Final = 600.0
-"""Shrinking gets SHRINK_SHARE of the hunt's time per group, up to this limit, and SHRINK_SHARE_MAX in total."""
+"""The maximum time for shrinking one group of findings.
+
+Below this cap, a hunt reserves SHRINK_SHARE of its time for each group, and at most SHRINK_SHARE_MAX for all.
+"""
 FIRST_S_MIN: Final = 5.0
 """The minimum shrinking time for the first group, even past the deadline, so that one test gets written."""
 LATER_S_MIN: Final = 1.0
@@ -47,7 +50,7 @@ WHY_CHARS_MAX: Final = 200
 
 
 class HuntResults(Results, frozen=True, kw_only=True):
-    """The content of a hunt's results.json: a night's results, plus the shrinking results in `tried`."""
+    """The content of a hunt's results.json: the usual campaign results, plus the shrinking results in `tried`."""
 
     tried: list[Tried]
 
@@ -74,7 +77,7 @@ def run_hunt(
         log: receives the progress.
         executor: where the runs execute. With 0 jobs, their number follows the machine's load.
         to: the folder for the regression tests.
-        known_file: has the findings that need no test.
+        known_file: the file of known findings, for which no regression tests are written.
 
     Raises:
         UsageError: a name, an option or a file is wrong.
@@ -163,7 +166,7 @@ class _Hunting:
         return True
 
     def results(self, known_file: Path, is_finished: bool) -> HuntResults:
-        """Return the results so far. Half of all runs must have a verdict, but there is no minimum per row."""
+        """Return the results so far. The system counts as untested if fewer than half of the runs could be judged."""
         outcomes = self._journal.outcomes
         results = results_of(self._journal, (), self._sightings, self._known, known_file, is_finished)
         if 2 * (judged := sum(map(is_judged, outcomes))) < len(outcomes):
@@ -173,7 +176,10 @@ class _Hunting:
 
 
 def _left_for_later(left: Sequence[Group], tried: Sequence[Tried]) -> list[Tried]:
-    """Return a result for each group that there was no time to shrink, unless its identity was already shrunk."""
+    """Return a placeholder result for each group of findings that there was no time to shrink.
+
+    Groups whose anomaly matches one in `tried` are omitted.
+    """
     return [
         Tried.of(each, [f"The time was over. To get a test: kingslayer shrink {command_line([each.store])}"])
         for each in left

@@ -26,10 +26,9 @@ def search(
 ) -> Iterator[Outcome]:
     """Execute the runs that are not in the journal yet, and yield each outcome after recording it.
 
-    No run begins after `is_over` has said so, unless the journal is still empty and no run is going on.
-    The folders of runs that are valid or only missed their faults are removed: an hour would fill the disk.
-    A run that only shows a family to be impossible does not count as a result: `log` gets the reason.
-    `stalled` is called for each run that had a stall.
+    At least one run starts; after that, none starts once `is_over()` is true. To save disk space, the folders of valid
+    runs and of runs whose faults missed are deleted. A run that reveals an unsupported fault family is logged, but not
+    recorded. `stalled` is called for each run in which the harness or a node stalled.
 
     Raises:
         ClusterError: the first runs were all errors.

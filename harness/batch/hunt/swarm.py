@@ -41,13 +41,14 @@ class Recipe(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     Attributes:
         bugs: the published bugs that it was written for.
         faults, workloads: the allowed families, with their weights, and the allowed workloads. Empty allows all.
-        families: how many a run has.
+        families: the number of fault families in a run.
         overlap: how many faults may be active at once.
         waits: each fault waits for a settled cluster, and is left out if that takes too long.
-        strikes: further faults hit the node on which the leadership changes.
+        strikes: whether extra faults hit a node at the moment when it gains or loses leadership.
         small: whether the system runs with the options in SystemInfo.small.
         during: the server activity during which failpoints trigger.
-        varied: options of workloads and shipped systems that get any value. The default comes half as often as others.
+        varied: the workload and system options that get a random value. The default is half as likely as each other
+            value.
         options, params: fixed options of the run, and parameters of its faults.
     """
 
@@ -99,11 +100,11 @@ def in_rounds(items: Sequence[T], seed: str, number: int) -> T:
 
 
 def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig, random: Random) -> Schedule:
-    """Return the faults of a run.
+    """Draw a random fault schedule for a run.
 
     Args:
         main: the family that the run must have.
-        bag: the families that it may have, too.
+        bag: the other fault families to draw from.
 
     Raises:
         UsageError: the run is too small or too short for its faults.

@@ -1,1 +1,1 @@
-"""Nights: campaigns that a file describes. They resume, tell new findings from known ones, and use many machines."""
+"""Nightly campaigns ("nights"): resumable batches of runs, defined in TOML, that separate new from known findings."""

@@ -28,7 +28,7 @@ MARKDOWN_BYTES_MAX: Final = 900_000
 
 
 def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
-    """Write all formats into the folder of a night.
+    """Write a campaign's results into `folder` as JSON, Markdown, plain text, JUnit XML and HTML.
 
     Raises:
         ClusterError: that is not possible.
@@ -112,7 +112,10 @@ def _literal(words: str) -> str:
 
 
 def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
-    """Return one test case for each row. It fails for new findings, and is skipped for known ones."""
+    """Return JUnit XML with one test case for each combination of system, workload and faults.
+
+    A case fails if it has a new finding, and is skipped if it has only known findings.
+    """
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
     for row, group in (dict.fromkeys(results.untested, ()) | groups).items():

@@ -16,7 +16,7 @@ from kingslayer.options.config import RunConfig
 
 
 class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What must be the same for a campaign to resume.
+    """The identity of a campaign. An interrupted campaign resumes only if all these fields are unchanged.
 
     Attributes:
         commands: the command line of each row's first run.
@@ -29,7 +29,10 @@ class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None) -> Batch:
-    """Return a Batch of these rows. Without `seeds`, each row runs once, or repeatedly for `seconds`."""
+    """Return a Batch that runs each configuration with `seeds` different seeds.
+
+    Without `seeds`, each configuration repeats until `seconds` have passed, or runs once if there is no time budget.
+    """
     distinct = {row.command(): row for row in rows}
     seeds = seeds or (None if seconds else 1)
     files = sorted({name for row in rows for name in (row.system, row.binary, row.upgrade_to, *row.nemesis)})

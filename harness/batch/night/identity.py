@@ -19,7 +19,7 @@ _MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov
 
 
 class Identity(NamedTuple):
-    """The kind of an anomaly. For a server's alarm, also its message and the function that raised it.
+    """The key for deduplicating anomalies: the kind and, for an error in a server's log, its message and function.
 
     Attributes:
         message: the log message, with its variable parts replaced by "#".

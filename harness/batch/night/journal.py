@@ -24,7 +24,7 @@ from kingslayer.platforms.files import lock
 
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
-"""This file exists until the night has come to its end."""
+"""The marker file of a campaign that can be resumed. It is deleted when the campaign finishes."""
 RUNS: Final = "runs.jsonl"
 
 
@@ -44,9 +44,9 @@ class Journal:
 
     Attributes:
         seed: the seed of the first run.
-        outcomes: in the order in which the runs finished.
-        elapsed_s: how much of the night had passed at the last of them.
-        start_s: when it would have begun without interruptions, by `time.monotonic`.
+        outcomes: the finished runs, in order of completion.
+        elapsed_s: the campaign's running time when the last run finished.
+        start_s: the campaign's start by `time.monotonic`, shifted forward to exclude interruptions.
     """
 
     def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
@@ -85,13 +85,13 @@ class Journal:
         os.fsync(self._file)
 
     def finish(self) -> None:
-        """End the night. The next command begins a new one."""
+        """Mark the campaign as finished, so that the next command starts a new one instead of resuming."""
         (self.folder / UNFINISHED).unlink(missing_ok=True)
 
 
 @contextmanager
 def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[Journal]:
-    """Open the unfinished night or hunt with the same content and build, or else begin a new one with this seed.
+    """Open the journal of an unfinished campaign or hunt with the same settings and build, or start a new one.
 
     Raises:
         UsageError: another command works on this night.

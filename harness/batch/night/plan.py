@@ -36,7 +36,7 @@ Names = Annotated[tuple[str, ...], Meta(min_length=1)]
 
 
 KEYS: Final = tuple(key for key in OPTIONS if key not in ("workload", "nemesis", "seed", "schedule"))
-"""The options of a run that a table [[runs]] can give. The night chooses the others."""
+"""The run options that a [[runs]] table may set directly. The remaining options are set for each run by the planner."""
 TIME_LIMIT_S: Final = 30.0
 _HINT: Final = "`kingslayer docs how-to-night` describes the file"
 
@@ -78,9 +78,9 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Series(NamedTuple):
-    """Runs that differ only in their seeds. Without a number of `seeds`, they go on until the night ends.
+    """Runs that differ only in their seeds. If `seeds` is None, they repeat until the time budget is used up.
 
-    `variant` names the table, if another series has the same system, workload and faults.
+    `variant` is a label such as "(table 2)", which distinguishes series with the same system, workload and faults.
     """
 
     config: RunConfig
@@ -177,7 +177,7 @@ def with_seed(config: RunConfig, seed: int) -> RunConfig:
 
 
 def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:
-    """Yield the runs, with the seeds from `seed` on.
+    """Yield the runs of all series, interleaved. Each series counts its seeds up from `seed`.
 
     Each series gets one run first. After that, stride scheduling (Waldspurger and Weihl, 1995) keeps each series' share
     of the runs proportional to its weight at all times.

@@ -38,7 +38,7 @@ def _of(config: RunConfig) -> list[Published]:
 
 
 def explanation(anomaly: Anomaly, config: RunConfig, history: History) -> str:
-    """Return the note of the entry that fits an anomaly; "" if there is none."""
+    """Return the note of the published finding that matches an anomaly, or "" if none matches."""
     entries = (each for each in _of(config) if each.kinds or anomaly.kind not in _CRASHES)
     return next((entry.note for entry in entries if entry.fit(anomaly, config, history)), "")
 

@@ -20,12 +20,14 @@ WHY_CHARS_MAX: Final = 300
 
 
 class Finding(Known, frozen=True, kw_only=True):
-    """A kind of anomaly in one version of a system, during one night. Each alarm of a server is a finding of its own.
+    """One kind of anomaly in one version of a system, aggregated over a campaign.
+
+    Errors in server logs are separate findings if their messages or functions differ.
 
     Attributes:
         hits: the number of runs that had it.
-        runs: the number of judged runs in the rows that had it; if there are none, of this version.
-        example, store: the sentence and the folder of the first hit. `replay` is its command.
+        runs: the number of judged runs of the affected combinations; for an absent finding, of this system version.
+        example, store: the summary and the run folder of the first occurrence, which `replay` reproduces.
         stores: the folders of all hits.
         anomaly: the number of the example in its report, from 1.
     """
@@ -47,7 +49,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         known_file: where the known findings are, relative to the folder of the night.
         new, known: the findings that are not in `known_file`, and those that are.
         absent: the known findings that did not appear, although their versions were tested.
-        untested: the rows that had no run, in which a checker crashed, or of whose runs most could not be judged.
+        untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
     """
 
@@ -64,7 +66,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code: 1 for new findings, 130 if interrupted, 4 if a row is untested, and otherwise 0."""
+        """The exit code: 1 for new findings, 130 if interrupted, 4 if a combination is untested, and otherwise 0."""
         if self.new:
             return 1
         if not self.is_finished:
@@ -92,7 +94,7 @@ def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:
 def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
 ) -> tuple[list[Finding], list[Finding], list[Finding]]:
-    """Return the findings that are new, known and absent; see Results."""
+    """Group anomalies into findings, and return (new findings, known findings seen, known findings not seen)."""
     judged = [outcome for outcome in outcomes if is_judged(outcome)]
     by_row = Counter(outcome.combination for outcome in judged)
     by_version = Counter((outcome.config.system, outcome.config.version) for outcome in judged)

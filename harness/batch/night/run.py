@@ -55,14 +55,14 @@ def run_night(
 
 
 class Batch(NamedTuple):
-    """The plan of a night, from its file or from the flags of a campaign.
+    """The plan of a campaign, built from a TOML file or from command-line flags.
 
     Attributes:
-        identity: an unfinished night with an equal one is resumed.
-        series: its rows.
-        seed: of the first run of each row.
+        identity: the settings that an interrupted campaign must match in order to be resumed.
+        series: one entry for each combination of system, workload and faults.
+        seed: the first seed of each series.
         seconds: no run begins after this time.
-        known_file: has the findings that are not new.
+        known_file: the file of known findings.
         accept: gets each new outcome before the journal does. It may end the night by an exception.
     """
 
@@ -133,7 +133,10 @@ def results_of(
     known_file: Path,
     is_finished: bool,
 ) -> Results:
-    """Return the results so far. Rows in `due` are reported as untested if they lack usable runs."""
+    """Return the campaign's results so far.
+
+    `due` lists the planned (system, workload, faults) combinations. Those without enough judged runs count as untested.
+    """
     outcomes = journal.outcomes
     new, seen, absent = sort_findings(outcomes, sightings, known)
     tested = {row for row, runs in campaign.by_row(outcomes).items() if 2 * sum(map(is_judged, runs)) >= len(runs)}

@@ -35,7 +35,7 @@ class Sighting(NamedTuple):
 
 
 def sightings_of(outcome: Outcome, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
-    """Return the anomalies of a run. Of several known findings that fit one, the most precise one counts.
+    """Classify each anomaly of a run as known or new. If several known findings match, prefer one with a signature.
 
     Args:
         outcome: if the run's folder is gone, no faults are attributed to its anomalies.

@@ -22,9 +22,9 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The conditions by which an anomaly is attributed to a known bug. A match does not prove the cause.
 
     Attributes:
-        kinds, workloads: it has one of these. Empty allows all.
-        options: by name, a regular expression for the value that the run was given; "" stands for none.
-        logged: a regular expression that is found in the lines of a server's log which its witness has.
+        kinds, workloads: the anomaly kinds and workloads that match. Empty matches all.
+        options: maps an option's name to a regular expression for its value. An unset option has the value "".
+        logged: a regular expression that must occur in a server log line quoted by the anomaly.
         place: the function that raised the alarm.
         after: for each of these regular expressions, a fault with such a tag began before the anomaly. The tags of a
             fault are its family, its effects, and its parameters in the form "action=compact".
@@ -45,7 +45,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     late_renewal: bool = False
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
-        """Return whether a run whose faults have these tags can have the signature."""
+        """Return whether a run's workload, options and fault tags satisfy this signature."""
         return (
             (not self.workloads or config.workload in self.workloads)
             and all(re.fullmatch(value, str(config.options.get(name, ""))) for name, value in self.options.items())

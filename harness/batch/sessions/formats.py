@@ -1,4 +1,4 @@
-"""The results of pytest sessions as a page, as Markdown and as a few lines. They extend the formats of a night."""
+"""Renders the results of pytest sessions as HTML, Markdown and a short terminal summary."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def _link(folder: Path, store: str | None) -> str:
 
 
 def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outcome, int]]:
-    """Yield the grid, row, column and state of each cell in which a run counts, the run, and its faults there."""
+    """Yield ((grid title, row, column, state), outcome, fault count) for each grid cell to which a run contributes."""
     for case, run in overview.runs:
         outcome, state, faults = run.outcome, label_of(case, run), verified(run.outcome)
         system, workload, nemesis = outcome.combination
@@ -106,7 +106,7 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
 
 
 def _entries(overview: Overview, link: Callable[[str | None], str]) -> Iterator[Entry]:
-    """Yield the entries of the grids. Faults outnumber workloads, so they are the rows, the fullest first."""
+    """Yield the cells of the result grids: faults as rows, workloads as columns, and the fullest rows first."""
     cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
         cells[key].append((outcome, faults))

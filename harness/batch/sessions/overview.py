@@ -1,4 +1,4 @@
-"""What one or several pytest sessions found, and what they left out, as data."""
+"""Aggregates the results of one or more pytest sessions: findings, failures, and gaps in coverage."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _NO_RUN: Final = "did not occur in any judged run"
 
 
 class Gap(NamedTuple):
-    """Things of one kind, such as "workload", that were not tested for one reason."""
+    """A gap in coverage: the `names` of one `kind`, such as "workload", that went untested for the same reason."""
 
     kind: str
     why: str
@@ -33,7 +33,7 @@ class Gap(NamedTuple):
 
 
 class Overview:
-    """The results of some sessions together.
+    """The combined results of one or more pytest sessions, such as the shards of a CI job.
 
     Attributes:
         cases: the tests. A test that one shard left to another appears once.
@@ -72,7 +72,7 @@ class Overview:
 
     @property
     def status(self) -> tuple[str, str]:
-        """The result in a word or two, and the verdict whose colour it has."""
+        """The overall result as (label, verdict), such as ("failed", "invalid"). The verdict selects the colour."""
         if self.results.new or any(case.state == "failed" for case in self.cases):
             return "failed", "invalid"
         if not self.results.is_finished:
@@ -84,14 +84,14 @@ class Overview:
         return "passed", "valid" if "valid" in self.results.verdicts else "known"
 
     def headline(self) -> str:
-        """Return the numbers of tests and runs."""
+        """Return a line that counts the tests and the runs by outcome."""
         states = Counter(case.state for case in self.cases)
         tests = _counted({state: states[state] for state in get_args(State) if states[state]})
         runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
         return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {_counted(runs)}."
 
     def evidence(self) -> str:
-        """Return what the judged runs add up to."""
+        """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""
         faults = sum(map(verified, self.judged), Counter[str]())
         played = _played(run for _, run in self.runs)
         scenarios = played.union(*(record.scope.scenarios for record in self.records))
@@ -113,7 +113,7 @@ class Overview:
         return [*dict.fromkeys(found)]
 
     def left_out(self) -> str:
-        """Return how many things of each kind were not tested."""
+        """Return a phrase that counts the untested items by kind, such as "2 workloads, 1 check"."""
         counts = Counter(kind for kind, _ in dict.fromkeys((gap.kind, name) for gap in self.gaps for name in gap.names))
         return ", ".join(amount(count, kind) for kind, count in counts.items())
 
@@ -137,7 +137,7 @@ class Overview:
                 )
 
     def _missing_checks(self) -> Iterator[tuple[str, str, str]]:
-        """Yield the checks that judged runs lacked, except those that did not apply to one run, but did to another."""
+        """Yield ("check", reason, name) for each check that a run could not perform, or that applied to no run."""
         checks = [(outcome.combination[0], check) for outcome in self.judged for check in outcome.summary.checks]
         ends = (CheckResult.PASSED, CheckResult.FAILED)
         done = {(system, check.name) for system, check in checks if check.result in ends}
@@ -159,7 +159,7 @@ def state_of(case: Case, run: Run) -> str:
 
 
 def label_of(case: Case, run: Run) -> str:
-    """Return a run's state, or "missed" if it has no verdict because its situation did not occur."""
+    """Return a run's label for reports: "missed" if its faults missed their target, and otherwise `state_of`."""
     return "missed" if run.outcome.summary.cause is Cause.FAULT_MISSED else state_of(case, run)
 
 
@@ -178,7 +178,7 @@ def _run_count(pair: tuple[object, Case]) -> int:
 
 
 def _played(runs: Iterable[Run]) -> set[str]:
-    """Return the scenarios that reached their situation. A run can be invalid without that."""
+    """Return the names of the scenarios that produced their intended cluster state in at least one judged run."""
     judged = (run.outcome for run in runs if run.is_scenario and is_judged(run.outcome))
     return {
         outcome.combination[2]

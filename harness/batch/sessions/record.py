@@ -40,7 +40,7 @@ class Case(msgspec.Struct, frozen=True):
 
 
 class Addition(msgspec.Struct, frozen=True):
-    """Lines that the system's description lacks, what they would add, and the page of the manual about them."""
+    """A suggested addition to a system's TOML file: its benefit, example lines, and the manual's page about it."""
 
     gain: str
     lines: str
@@ -48,7 +48,7 @@ class Addition(msgspec.Struct, frozen=True):
 
 
 class Scope(msgspec.Struct, frozen=True):
-    """All that the suite can test. Each name has the reason why it does not fit the system, or "" if it fits."""
+    """The suite's workloads, fault families and scenarios, each mapped to why it cannot run, or to "" if it can."""
 
     workloads: dict[str, str] = {}
     families: dict[str, str] = {}
@@ -60,9 +60,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The content of session.json.
 
     Attributes:
-        system: with its version, as runs name it.
+        system: the system's name and version, such as "etcd:3.5.1".
         header: the system, the nodes, the backend and the seed, in one line.
-        exit_code: of pytest; None while it runs, or if it was killed.
+        exit_code: pytest's exit code; None while pytest runs, or if it was killed.
         stopped: why the session ended early.
     """
 
@@ -81,10 +81,10 @@ def sessions_in(path: Path) -> list[Path]:
 
 
 def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
-    """Return the folder of the session that a path stands for.
+    """Return the newest session folder in the store at `path`, or `path` itself if it is a session folder.
 
     Raises:
-        UsageError: it has none.
+        UsageError: the path contains no session.
     """
     if not (found := sessions_in(path)):
         raise UsageError(f"{path} has no results of a pytest session", "give the store of each shard")
@@ -94,7 +94,7 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
 
 
 def read_record(folder: Path) -> Record:
-    """Return a session's record. Its runs are looked up in the store around the folder, which may have moved.
+    """Load session.json from a folder, and resolve its run paths against the store's current location.
 
     Raises:
         HistoryError: it is damaged, or newer than this release.

@@ -17,7 +17,7 @@ from kingslayer.reports.words import amount, listed
 from kingslayer.text.short_forms import plain
 
 FIRST_S: Final = 2.0
-"""The clients work for this long before the first episode."""
+"""The fault-free warm-up time at the start of a trial run."""
 REST_S: Final = 2.0
 """The usual time between two episodes, in which the cluster settles."""
 RUN_S: Final = 16.0
@@ -36,8 +36,8 @@ class Case(NamedTuple):
     """The settings of a run, and its faults in the order of their starts.
 
     Attributes:
-        rest_s: the time between two episodes; None if the faults come once. Otherwise the faults are one episode: their
-            times count from its start, and n1 is the node that leads then.
+        rest_s: the pause between repetitions of the faults; None if they occur only once. Each repetition is an
+            episode: fault times are relative to its start, and "n1" stands for the leader at its start.
     """
 
     config: RunConfig
@@ -68,11 +68,11 @@ class Case(NamedTuple):
 
     @property
     def tries(self) -> int:
-        """The number of chances for the anomaly in one run: its episodes, or 1."""
+        """The number of attempts to trigger the anomaly in one run: one per episode, or 1 without episodes."""
         return max(1, int(round((self.config.time_limit_s - FIRST_S) / self.try_s, 6))) if self.is_repeated else 1
 
     def times(self, episodes: int) -> Case:
-        """Return the case with the time limit for this many episodes."""
+        """Return a copy whose time limit fits the given number of episodes."""
         return self.changed(time_limit_s=float(math.ceil(round(FIRST_S + episodes * self.try_s, 6))))
 
     def changed(self, **settings: Any) -> Case:
@@ -91,7 +91,7 @@ class Case(NamedTuple):
         return msgspec.json.encode((self.config, [replace(step, fault=0) for step in self.steps], self.rest_s))
 
     def schedule(self) -> str:
-        """Return its faults in the schedule language."""
+        """Return the case's faults as the text of a TOML schedule file."""
         parts = [fault_table(step) for step in self.steps]
         if self.rest_s is not None:
             head = "# These faults are one episode, which comes as often as it fits into the time limit.\n"
@@ -119,7 +119,7 @@ class Case(NamedTuple):
         return ", ".join(sizes + ([amount(int(config.options["keys"]), "key")] if "keys" in config.options else []))
 
     def name_of(self, step: Step) -> str:
-        """Return a few words for one of its faults, such as "pause (the leader)"."""
+        """Return a short label for a fault, such as "pause (the leader)"."""
         aim = ": ".join(filter(None, (plain(step.params.get("shape")), self._whom(step))))
         return f"{step.kind} ({aim})" if aim else step.kind
 

@@ -36,7 +36,7 @@ class Change(NamedTuple):
 
 
 def stronger(case: Case) -> Iterator[Case]:
-    """Yield cases in which the anomaly may come more often, the most promising first."""
+    """Yield variants of a case that may reproduce the anomaly more often, the most promising first."""
     config = case.config
     if case.rest_s is not None:
         yield from (*on_all(case), longer(case), on_leader(case))
@@ -59,7 +59,10 @@ def stronger(case: Case) -> Iterator[Case]:
 
 
 def on_all(case: Case) -> Iterator[Case]:
-    """Yield the case with its last targeted fault extended to all nodes, if it has such a fault."""
+    """Yield a variant in which the last fault with a `target` hits all nodes.
+
+    Yield nothing if there is no such fault.
+    """
     for step in [step for step in case.steps if "target" in step.params and case.config.nodes > 1][-1:]:
         own = {name: value for name, value in step.params.items() if name != "otherwise"}
         yield _swapped(case, step, replace(step, params=own | {"target": "all", "nodes": _names(case.config)}))
@@ -82,7 +85,7 @@ def on_leader(case: Case) -> Case:
 
 
 def longer(case: Case) -> Case:
-    """Return the case with faults that are more likely to outlast a timeout."""
+    """Return a copy whose faults last longer, so that they are more likely to outlast a server's timeouts."""
     return _stretched(case, 1.6)
 
 

@@ -80,7 +80,7 @@ def find(
 
 
 def for_guest(case: Case) -> list[Case]:
-    """Return emulator variants of a case: first one scaled to the guest's speed, then one with all nodes."""
+    """Adapt a case to the emulator's lower speed. A large case yields a variant with fewer nodes, then a full one."""
     rate = min(case.config.rate or math.inf, EXACT["rate"])
     whole = small = case.changed(exact=True, backend="", hosts="", rate=rate)
     while small.config.nodes > EXACT["nodes"]:
@@ -89,7 +89,7 @@ def for_guest(case: Case) -> list[Case]:
 
 
 def in_turn(configs: Sequence[RunConfig]) -> Iterator[RunConfig]:
-    """Yield runs forever, each with a new seed. Round n has the first n configurations."""
+    """Yield configurations forever, each with a new seed. Round n yields the first n, so early ones run most often."""
     seeds = count(configs[0].seed)
     for size in count(1):
         yield from (replace(config, seed=next(seeds)) for config in configs[:size])

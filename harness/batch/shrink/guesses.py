@@ -19,13 +19,13 @@ from kingslayer.options.config import Step
 
 SECOND_NS: Final = 1e9
 WAIT_S: Final = 1.5
-"""How far a trigger event may be from its time in the failed run."""
+"""The time before and after its original moment during which a replayed fault waits for its trigger event."""
 RECENT: Final = 6
 """The number of recent faults to try together, if one to three do not reproduce the anomaly."""
 
 
 def guesses(failed: Case, history: History, began: Onset) -> list[Case]:
-    """Return the cases that may bring an anomaly back, the most promising first.
+    """Return candidate cases for reproducing an anomaly, the most promising first.
 
     Args:
         failed: the run, with the steps that its history followed.
@@ -82,7 +82,7 @@ class _Reader:
         ]
 
     def beside(self, fault: FaultWindow) -> list[FaultWindow]:
-        """Return a fault and the rest of its episode, or else the faults that overlapped it."""
+        """Return all faults of this fault's episode or, outside an episode, the fault and those that overlapped it."""
         if episode := self._steps[fault.fault].episode:
             return [fault for fault in self.faults if self._steps[fault.fault].episode == episode]
         return [
@@ -92,11 +92,11 @@ class _Reader:
         ]
 
     def up_to(self, fault: FaultWindow, count: int) -> list[FaultWindow]:
-        """Return a fault with those that began just before it."""
+        """Return the last `count` faults up to and including `fault`."""
         return self.faults[: self.faults.index(fault) + 1][-count:]
 
     def harshest(self, since_ns: int) -> list[Case]:
-        """Return one case per fault family used after a given time, with its first fault on all nodes if possible."""
+        """Return a single-fault case for each family injected since `since_ns`, aimed at all nodes if possible."""
         firsts: dict[str, FaultWindow] = {}
         for each in self.faults:
             if each.inject_ns >= since_ns:

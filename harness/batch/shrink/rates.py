@@ -8,11 +8,11 @@ from typing import Final, NamedTuple
 ODDS: Final = 9
 """The likelihood ratio at which the sequential test accepts or rejects a candidate."""
 WORSE: Final = 3.5
-"""A candidate is bad if its rate is this many times lower than the wanted one."""
+"""The sequential test's alternative hypothesis: a candidate's hit rate is this many times lower than required."""
 
 
 class Rate(NamedTuple):
-    """A hit count and the number of attempts. An attempt is an episode or a run."""
+    """A reproduction rate: the anomaly appeared in `hits` of `tries` episodes or runs."""
 
     hits: int = 0
     tries: int = 0

@@ -51,7 +51,7 @@ def source(name: str, test: RegressionPlan, header: Sequence[str], to: Path = Pa
 
 
 def _promise(test: RegressionPlan) -> str:
-    """Return the docstring of the test's function."""
+    """Return the generated test's docstring, which states how likely the test is to miss the anomaly."""
     runs, episodes = amount(test.runs, "run"), amount(test.case.tries, "episode")
     what = f"{runs} of {episodes}" if test.case.is_repeated else runs
     often = "less than once" if test.miss < 0.01 else f"about {amount(round(100 * test.miss), 'time')}"
@@ -84,7 +84,7 @@ def _of_cluster(name: str, test: RegressionPlan, header: str, to: Path) -> str:
 
 
 def _of_program(name: str, test: RegressionPlan, header: str, to: Path) -> str:
-    """Return a test with the fixture `maelstrom`."""
+    """Return the source of a regression test for a Maelstrom program."""
     options = maelstrom.Options.of(test.case.config)
     given = options.given() | {"time_limit": options.time_limit, "nodes": options.node_count or options.nodes}
     given = {key: value for key, value in given.items() if key not in ("bin", "node_count", "nemesis", "schedule")}
@@ -107,7 +107,7 @@ def _file(header: str, signature: str, test: RegressionPlan, body: Sequence[str]
 
 
 def _of_library(name: str, test: RegressionPlan, header: str, to: Path) -> str:
-    """Return a test that starts the user's own test, with the settings of a case."""
+    """Return the source of a regression test for a library, which reruns the user's test with the shrunk settings."""
     folder = os.path.relpath(Path.cwd(), to.resolve())
     settings = msgspec.to_builtins(Variation.of(test.case.config))
     del settings["schedule"]

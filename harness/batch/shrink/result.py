@@ -18,16 +18,16 @@ MISS_MAX: Final = 0.07
 """The highest acceptable probability that a regression test misses the bug."""
 MISS: Final = 0.01
 TEST_S: Final = 72.0
-"""The time budget within which a test gets extra tries, to lower its chance of a miss to MISS."""
+"""A regression test may grow to this duration in order to lower its probability of missing the bug to MISS."""
 TEST_S_MAX: Final = 90.0
 FACTOR_MAX: Final = 3
-"""The runs of a test are at most this many times shorter or longer than the measured runs."""
+"""The largest factor by which a regression test's runs may differ in length from the runs that were measured."""
 UNKNOWN: Final = 0.5
 """The assumed hit rate if shrinking was interrupted before the anomaly appeared."""
 RUN_S_MAX: Final = 300.0
 """The longest run of a regression test. Further episodes go into further runs."""
 NEW_RUNS_MIN: Final = 4
-"""With fewer measuring runs than this, the estimate also includes the runs of the search."""
+"""The fresh runs needed to estimate a hit rate from them alone. With fewer, the search's runs count too."""
 SEEDS_MIN: Final = 3
 LINES_MAX: Final = 6
 
@@ -72,7 +72,7 @@ def _fitted(case: Case, run_s: float) -> Case:
 
 
 def evidence(shrinker: Shrinker, case: Case) -> Tally:
-    """Return the tally for a case's failure rate: the measuring runs if there are enough, or else all runs."""
+    """Return the results from which to estimate a case's hit rate: the final fresh runs if enough, or else all runs."""
     measured, every = shrinker.measured, shrinker.tally(case)
     if measured.runs.tries < NEW_RUNS_MIN or not measured.runs.hits:
         return every
@@ -128,7 +128,7 @@ def _needless(failed: Case, case: Case) -> Iterator[str]:
 
 
 def _controls(shrinker: Shrinker, case: Case) -> list[tuple[str, Case]]:
-    """Return the changes of a case with which the anomaly appeared rarely or never."""
+    """Return (label, case) for each rejected simplification, with which the anomaly appeared rarely or never."""
     dropped = ((words, shrinker.dropped[words]) for words, _ in smaller(case) if words in shrinker.dropped)
     tried = ((words, each, shrinker.tally(each)) for words, each in dropped)
     return [*{words: each for words, each, tally in tried if tally.runs.tries and not tally.has_problems}.items()][

@@ -36,7 +36,7 @@ class Shrunk(NamedTuple):
         rates: lines that say what triggers the anomaly, how often it appeared, and what does not matter.
         test: the file of the test; None if the anomaly did not come again.
         is_stopped: it was interrupted, so the test is that of the best case so far.
-        faults: of that case, in a few words each, such as "pause (the leader)".
+        faults: a short label for each fault of the shrunk case, such as "pause (the leader)".
     """
 
     rates: Sequence[str]
@@ -136,7 +136,7 @@ def read_failure(path: Path, kind: str | Identity, warn: Callable[[str], None]) 
 
 
 def write_test(to: Path, failure: Failure, test: RegressionPlan, lines: Sequence[str]) -> Path:
-    """Write a test with these lines in its header, and its faults beside it. Return the path of the test."""
+    """Write a regression test with `lines` in its docstring, plus its TOML schedule. Return the test's path."""
     stem = regression.name_of(failure.name, failure.goal.identity.kind)
     names = (f"{stem}_{number}" if number > 1 else stem for number in count(1))
     name = next(name for name in names if not any(to.glob(f"{name}.*")))

@@ -18,7 +18,7 @@ HIGH: Final = 0.35
 """A hit rate that is high enough, so the search stops trying to raise it."""
 WANTED_MIN: Final = 0.1
 WANTED_MAX: Final = 0.8
-"""The bounds of the rate that a smaller case must keep."""
+"""The lower and upper limit on the hit rate that is required of a simplified case."""
 RUNS_MAX: Final = 8
 """The maximum number of runs to accept or reject a smaller case."""
 FINAL_RUNS: Final = 10
@@ -37,8 +37,9 @@ class Tally(NamedTuple):
         has_problems: a run with the anomaly also had a problem, such as too few successful operations. So a fixed
             system might not pass the case.
         came_later: the anomaly came after the first episode of a run, so more episodes are more chances.
-        seed: of the first run with the anomaly.
-        guesses: what the last run with the anomaly suggests, if the case is not a small episode already.
+        seed: the seed of the first run with the anomaly.
+        guesses: smaller candidate cases, derived from the last run with the anomaly. Empty if this case is already
+            small.
     """
 
     tries: Rate = Rate()
@@ -83,7 +84,7 @@ class Trials(Protocol):
 
 
 def is_small(case: Case) -> bool:
-    """Return whether a case has no faults, or is a repeated episode of only a few."""
+    """Return whether a case has no faults, or repeats an episode of at most FAULTS_FEW faults."""
     return not case.steps or (case.is_repeated and len(case.steps) <= FAULTS_FEW)
 
 
@@ -94,9 +95,9 @@ class Shrinker:
         log: receives a line for each step and each decision.
 
     Attributes:
-        kept: the best case so far, after the larger ones that it came from. Empty until the anomaly has come back.
-        dropped: the smaller cases that lost the anomaly, by the words of their changes.
-        measured: the new runs of the best case.
+        kept: the accepted cases in order, so the last one is the best. Empty until the anomaly is reproduced.
+        dropped: the rejected cases, by the label of their change.
+        measured: the results of the final, fresh runs of the best case.
         is_minimal: there was time for all smaller cases.
     """
 
@@ -142,7 +143,7 @@ class Shrinker:
     def _merit(self, case: Case) -> tuple[bool, bool, float]:
         """Return a sort key that prefers small cases, and then those with the most hits per second.
 
-        Each try counts as REST_S longer, so that a cluster does not lose its time to settle for a small gain.
+        REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
         """
         tally = self.tally(case)
         judged = tally.runs.tries / tally.total
@@ -157,7 +158,10 @@ class Shrinker:
                 yield case
 
     def _find(self, guesses: Sequence[Case]) -> None:
-        """Run the guesses in rounds until the anomaly is reproduced. A large case that fails adds new guesses."""
+        """Run the candidate cases in rounds until one reproduces the anomaly.
+
+        If a large case does, smaller candidates are derived from its history and tried next.
+        """
         self._log("bringing the anomaly back")
         known = [*self._possible(guesses)]
         for turn in count(1):
@@ -216,7 +220,10 @@ class Shrinker:
                 yield change
 
     def _note_rate(self) -> None:
-        """Raise the required hit rates to those of the best case. They never fall, or small losses would add up."""
+        """Raise the hit rate required of smaller cases to that of the current best case.
+
+        The requirement never drops, so a series of small losses cannot add up.
+        """
         tally = self.tally(best := self.kept[-1])
         episode_rate = tally.tries.cautious if best.is_repeated else 0.0
         for is_repeated, rate in ((False, tally.runs.cautious), (True, episode_rate)):
@@ -231,7 +238,7 @@ class Shrinker:
         return decide(tally.tries, self._wanted[case.is_repeated], is_last=tally.total >= RUNS_MAX)
 
     def measure(self) -> None:
-        """Measure the best case with new runs. If its rate has fallen, go back to the case that it came from."""
+        """Measure the best case's hit rate with fresh runs, and revert to the previous case if the rate is too low."""
         self._begin("measuring", 1)
         while (left := FINAL_RUNS - self.measured.total) > 0 and self._has_time(1):
             case = self.kept[-1]
