@@ -1,4 +1,4 @@
-"""A cluster as the subject of a run: a System on the machines of a backend."""
+"""Runs tests against a cluster of servers: starts the nodes, monitors them, and collects their logs."""
 
 from kingslayer.compat import forwarding
 

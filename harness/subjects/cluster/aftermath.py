@@ -24,7 +24,10 @@ POLL_S: Final = 0.1
 
 
 async def watch(cluster: Cluster, recorder: Recorder) -> None:
-    """Record resource growth, and restart dead servers. Call it only if all nodes served after the heal."""
+    """Record memory, disk and log growth on each idle node, and restart servers that crash.
+
+    Call it only if all nodes have recovered after the last heal.
+    """
 
     async def one(node: Node) -> None:
         with suppress(HarnessError):  # the run notices by itself when a machine is gone

@@ -16,15 +16,17 @@ from kingslayer.nemesis.schedule.moments import LOG_LINE, MomentWatcher
 from kingslayer.options.config import Schedule, When
 
 FIRST_LINE_S: Final = 5.0
-"""How long a new cluster may take to log one of its `leader_lines`."""
+"""How long to wait for a new cluster to log a line that matches `leader_lines`."""
 
 
 class Aim:
-    """The nemesis.Fallback of a cluster. It guesses the leader, or else targets each node in turn.
+    """Chooses the target of leader faults when nodes report no status. Implements nemesis.Fallback.
+
+    It guesses the leader if it can, and otherwise targets each node in turn.
 
     Attributes:
         guess: None if the nodes report their status, or if the run has no use for a guess.
-        has_taken_turns: whether a node has stood in for the leader.
+        has_taken_turns: whether any episode has targeted an arbitrary node because the leader was unknown.
     """
 
     def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, schedule: Schedule) -> None:
@@ -51,7 +53,7 @@ class Aim:
         )
 
     def jobs(self, routes: Routes, watcher: MomentWatcher) -> Sequence[Job]:
-        """Return the jobs that keep the guess up to date while the clients work."""
+        """Return the background jobs that update the guessed leader during the workload."""
         if self.guess is None:
             return []
 

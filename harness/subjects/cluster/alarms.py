@@ -87,8 +87,9 @@ class Alarm(NamedTuple):
         pattern: the name of the pattern that it matches.
         line: the message; of several lines, the first and the last.
         at: the offset of its first line, in bytes.
-        unless: the effects of faults that explain it. A system's own patterns hold under more faults than the defaults.
-        shortage: the error of the machine that it names, if any.
+        unless: the fault effects that excuse this alarm. Fewer effects excuse a system's own patterns than the
+            defaults.
+        shortage: the environment error that the message mentions, such as "no space left"; "" if none.
         is_excused: whether the system says that it is not an alarm.
         place: the function that raised it, if a stack trace tells.
     """

@@ -32,7 +32,7 @@ class _Location(msgspec.Struct):
 
 
 class Assertion(msgspec.Struct):
-    """One evaluation of an assertion; or, without `hit`, its entry in the catalog that a server writes at its start."""
+    """One assertion record from the SDK: an evaluation if `hit` is true, and otherwise a declaration at start-up."""
 
     assert_type: str
     message: str
@@ -67,7 +67,7 @@ class _Line(msgspec.Struct):
 
 
 def _assertions(outputs: Mapping[int, bytes], searched: Searched) -> Iterator[tuple[int, Assertion]]:
-    """Yield the assertions in the output of each start, with their offsets, and count the lines that are malformed."""
+    """Yield (offset, assertion) from the SDK output of each server start, and count malformed lines in `searched`."""
     for start, output in outputs.items():
         offset = assertions_offset(start, 0)
         for line in output.splitlines(keepends=True):
@@ -83,13 +83,13 @@ def _assertions(outputs: Mapping[int, bytes], searched: Searched) -> Iterator[tu
 
 
 def _decode(line: bytes) -> Assertion | None:
-    """Return the assertion in a line, if it has one. The SDK for C++ writes raw bytes, and a bare `nan` or `inf`."""
+    """Parse a line of SDK output into an assertion, or None. Tolerates the C++ SDK's raw bytes, `nan` and `inf`."""
     text = re.sub(r"([:,\[]\s*)-?(?:nan|inf)(?=\s*[,}\]])", r"\1null", line.decode(errors="replace")).strip("\0 \r\n")
     return msgspec.convert(json.loads(text or "{}", strict=False), _Line).antithesis_assert
 
 
 async def record(cluster: Cluster, earlier: Mapping[str, int], folder: RunFolder, recorder: Recorder) -> None:
-    """Store each node's assertions. Record those that failed, and those that no node has met.
+    """Save each node's SDK output, and record in the history which assertions failed or were never covered.
 
     Args:
         earlier: how often each node's server was started before this run.

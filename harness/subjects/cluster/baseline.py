@@ -17,7 +17,7 @@ SLOW_S: Final = 0.25
 TIMEOUT_FACTOR: Final = 4
 TIMEOUT_MAX_S: Final = 15.0
 HEADROOM: Final = 0.8
-"""The share of its measured throughput that a slow cluster gets."""
+"""The request rate for a slow cluster, as a fraction of its measured throughput."""
 RATE_MIN: Final = 5.0
 CLIENTS_MIN: Final = 3
 SAMPLES_MIN: Final = 10
@@ -25,7 +25,10 @@ WINDOW_S: Final = 0.5
 SLOW_WINDOW_S: Final = 2.0
 WINDOW_MAX_S: Final = 15.0
 OFTEN: Final = 35
-"""Somewhat fewer tries than those after which a verdict needs a success, because the clients are not done yet."""
+"""After this many attempts without a success of one operation type, the run is extended to wait for one.
+
+The verdict demands a success at a slightly higher count; the margin covers operations that are still to come.
+"""
 
 
 class Sample(NamedTuple):
@@ -37,7 +40,10 @@ class Sample(NamedTuple):
 
 
 def latency_s(samples: Sequence[Sample]) -> float:
-    """Return the 90th percentile on the fastest node that serves. Followers may refuse at once, or never answer."""
+    """Return the 90th-percentile latency of the fastest node that had a successful operation.
+
+    Other nodes are ignored, because followers may refuse at once or never answer.
+    """
     serving = {sample.node for sample in samples if sample.outcome == "ok"}
     by_node = defaultdict(list)
     for sample in samples:
@@ -84,7 +90,7 @@ class Meter:
         self._since_ns = self._answers = 0
 
     def lacks_a_success(self) -> bool:
-        """Return whether an operation was tried often, and has never succeeded."""
+        """Return whether some operation type has been attempted at least OFTEN times without a success."""
         return any(count >= OFTEN and f not in self.succeeded_ns for f, count in self._tries.items())
 
     def note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
@@ -98,7 +104,10 @@ class Meter:
                 self._samples.append(Sample(node, (self._now_ns() - began_ns) / 1e9, outcome))
 
     async def fit(self, config: RunConfig, apply: Callable[[RunConfig], None]) -> None:
-        """Measure the latency, and apply a suitable load. The load drops only after two slow windows in a row."""
+        """Measure the latency, and call `apply` with a timeout, rate and concurrency that the cluster can sustain.
+
+        The load is reduced only after two slow measurements in a row.
+        """
         await self._measure(WINDOW_S, samples=min(SAMPLES_MIN, config.rate * WINDOW_S / 2 or SAMPLES_MIN))
         if self.latency_s > SLOW_S:
             apply(with_timeout(config, self.latency_s))

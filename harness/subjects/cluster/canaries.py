@@ -1,4 +1,7 @@
-"""Stores a canary before the faults, and reads it back after them. checkers/every_run/durability.py judges that."""
+"""Stores a canary (a value or a lock) before faults, and reads it back afterwards to detect lost state.
+
+checkers/every_run/durability.py judges the recorded results.
+"""
 
 from __future__ import annotations
 
@@ -27,16 +30,19 @@ TTLS_S: Final = (60.0, 30.0, 10.0, 5.0)
 CALL_S: Final = 5.0
 PAUSE_S: Final = 0.1
 STALE_S: Final = 5.0
-"""A canary is missing if no node has shown it for this long. Some systems allow stale reads."""
+"""How long to keep looking for a canary before it counts as lost, because some systems allow stale reads."""
 CONTROL_FACTOR: Final = 1.5
-"""A fault-free control canary must outlive the missing one by this factor, because servers expire locks lazily."""
+"""How long a control canary is kept without faults, as a multiple of the age at which a canary was lost.
+
+The margin allows for servers that expire locks lazily.
+"""
 CONTROL_SHARE: Final = 0.9
 """A control canary is read back within this fraction of its TTL."""
 
 
 @dataclass
 class _Stored:
-    """A canary that the server has acknowledged. Times are seconds of the history."""
+    """A canary that the server has acknowledged. Timestamps are seconds since the start of the history."""
 
     key: str
     ttl_s: float
@@ -48,11 +54,13 @@ class _Stored:
 
 
 class Canaries:
-    """The canaries of one run. Each visit has a new client, so that no connection or session keeps a lock alive.
+    """Stores and verifies the canaries of one run.
+
+    Each check uses a new client, so that no open connection or session keeps a canary lock alive.
 
     Args:
         facet: returns an unopened facet of a node.
-        faults_s: the longest time between two visits that the schedule plans.
+        faults_s: the longest planned time between two checks.
     """
 
     def __init__(
@@ -105,7 +113,8 @@ class Canaries:
     async def _visit(self, node: str, control_of: str) -> bool:
         """Store a new canary, then check the old one.
 
-        The first step shows that this node grants free locks, so a refusal in the second means "held".
+        For lock canaries the order matters: once the node has granted a new lock, its refusal of the old lock shows
+        that the old lock is still held.
         """
         async with self._client(node) as facet:
             new = await self._store(facet)

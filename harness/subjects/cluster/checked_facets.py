@@ -1,6 +1,6 @@
 """Type-checks the results of a user's facets, so that a client bug is not reported as an anomaly.
 
-The types of client libraries become plain ones here, and the address in a NotLeader becomes the name of a node.
+It also converts library-specific result types to built-in ones, and the address in a NotLeader to a node name.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ class CheckedFacet:
 
 
 class DescribedClient:
-    """Wraps the client of a described system, and records impossible values as unknown outcomes.
+    """Wraps the client of a TOML-defined system, and treats a read of an impossible value as an unknown outcome.
 
-    A description extracts whatever the response contains, so it may mistake an error message for a value.
+    Such a client extracts values from responses by pattern, so it may mistake an error message for a value.
     """
 
     def __init__(self, client: Client) -> None:

@@ -74,10 +74,10 @@ class Cluster:
     Attributes:
         info: what the system states about itself.
         services: the machines of the services that the nodes share, by name. They are not among `nodes`.
-        outage: says which service has ended by itself since the boot, if one has. Servers may then stop, too.
+        outage: a message that names a shared service that has crashed since the boot; "" if none has.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
         guessed_leader: the presumed leader, if nodes report no status; see leader_guess.py.
-        mistakes: the answers of `why_silent` that come from a mistake in the system's `ready`.
+        mistakes: the `why_silent` messages that were caused by a bug in the user's `ready` method.
     """
 
     def __init__(self, backend: Backend, system: System, names: list[str]) -> None:
@@ -108,7 +108,7 @@ class Cluster:
 
         Args:
             paths: files that every node must be able to read, as System.install returned them.
-            parts: the parts that the nodes must have for the faults, see parts.Parts.
+            parts: the node instrumentation that the faults need; see parts.Parts.
 
         Raises:
             ClusterError: a machine does not start; all are removed again.
@@ -129,7 +129,7 @@ class Cluster:
     async def boot(self, *, replaces_nodes: bool = False, facets: Collection[str] = ()) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
 
-        Before runs with power failures, everything is flushed to the disks. Otherwise a failure could take the
+        Before runs with power failures, everything is flushed to the disks. Otherwise a failure could destroy the
         cluster's initial membership data. Such a cluster does not start again, and cannot show which writes it loses.
 
         Args:
@@ -180,7 +180,7 @@ class Cluster:
 
     @asynccontextmanager
     async def relayed(self) -> AsyncIterator[None]:
-        """Let the facets that are made inside the block connect through relays, one for each node.
+        """Route the clients that are created inside the block through fault-injecting TCP proxies, one per node.
 
         Raises:
             ClusterError: a relay cannot listen.
@@ -200,7 +200,7 @@ class Cluster:
         return cast(Node, Address(name, self.relays[name].ip, node.folder)) if self.relays else node
 
     async def start_clients(self, count: int, config: RunConfig) -> None:
-        """Start `count` client processes; all facets from now on live in them. With 0 they live in the harness.
+        """Start `count` processes to host all clients created from now on. With 0, clients run in this process.
 
         Raises:
             ClusterError: a process does not start.
@@ -214,7 +214,7 @@ class Cluster:
         await self._hosts.end()
 
     def facet(self, name: str, node: str, options: Mapping[str, Any]) -> Facet:
-        """Return an unopened facet of a node.
+        """Create an unopened client for one group of operations (a facet) on a node.
 
         Args:
             name: such as "lock" or "lock=recipe".
@@ -241,7 +241,7 @@ class Cluster:
     async def restart(self, name: str) -> None:
         """Start the server of a node again, on its present data.
 
-        The System may wait until the server serves, and raise an error if it does not. That does not fail the start.
+        If the process starts, but the System's `start` then reports that it is not ready, that error is ignored.
 
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
@@ -257,7 +257,7 @@ class Cluster:
 
     @property
     def membership(self) -> HasMembership | None:
-        """Lets nodes leave and join; None if the system cannot do that."""
+        """The interface for adding and removing members; None if the system has no membership changes."""
         return _Membership(self.system) if isinstance(self.system, HasMembership) else None
 
     @property
@@ -403,7 +403,7 @@ class Cluster:
 
 
 class _Membership:
-    """The HasMembership of a system, with time limits."""
+    """Wraps a system's membership operations with timeouts."""
 
     def __init__(self, system: HasMembership) -> None:
         self._system = system

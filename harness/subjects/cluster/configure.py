@@ -25,11 +25,11 @@ FAULTS_MIN: Final = 2
 FAULT_S_MIN: Final = 2.5
 """The shortest default interval between faults. Shorter faults hardly disturb a cluster."""
 EXACT: Final = {"nodes": 3, "rate": 100.0}
-"""The defaults of an exact run. Its nodes and clients share one slow CPU."""
+"""The default options of an `--exact` run. They are small, because nodes and clients share one emulated CPU."""
 
 
 read_options: Final = partial(read_values, OPTIONS)
-"""Returns the values of a cluster's options; see option.read_values."""
+"""Parses and validates the options of a cluster run; see option.read_values."""
 
 
 def configure(system: str, values: Mapping[str, Any]) -> RunConfig:

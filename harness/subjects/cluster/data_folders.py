@@ -17,7 +17,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 BLOCK_BYTES: Final = 16 << 10
-"""The minimum size charged for a file. This bounds the number of files, each of which costs a request."""
+"""Each file counts as at least this size towards the archive's limit, which bounds the number of files to fetch."""
 NAMED_MAX: Final = 3
 
 
@@ -66,7 +66,7 @@ async def _packed(node: Node, kept: Sequence[DataFile]) -> bytes:
 
 
 def add_file(archive: tarfile.TarFile, name: str, data: bytes, size: int) -> None:
-    """Add a file of `size` bytes that begins with `data`. The rest is a hole."""
+    """Add a sparse file to a tar archive: `data`, followed by zeros up to `size` bytes."""
     member = tarfile.TarInfo(name)
     member.size = len(data)
     if len(data) < size:  # the format 0.1 of sparse files, which tarfile reads and does not write

@@ -26,8 +26,9 @@ FREED_WITHIN_S: Final = 0.4
 async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -> Features | None:
     """Return the features of the workload's facet on a booted cluster; None if the system states none.
 
-    After a timeout, the harness kills a client program. If that frees its locks, a correct server would seem to grant
-    them twice. So unless the description declares `ends`, this function tests whether a disconnect releases a lock.
+    The harness kills a client program whose call times out. If that frees the client's locks, a correct server would
+    seem to grant them twice. So unless the description declares `ends`, this function tests whether a disconnect
+    releases a lock.
     """
     name = config.facet(workload.facets[0]) if workload.facets else ""
     features = cluster.info.features_of(name)
@@ -52,7 +53,10 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
 
 
 async def _is_freed(facet: str, features: Features, key: str, holder: Any, rival: Any) -> bool:
-    """Return whether the rival gets the key after its holder has disconnected, and before its time to live is over."""
+    """Test whether a disconnect releases a lease: let `holder` take it and disconnect, and see if `rival` gets it.
+
+    Return True only if the rival gets the lease before its TTL expires.
+    """
     ttl_s, loop = features.ttl_s or TTLS_S[facet], asyncio.get_running_loop()
 
     async def take(client: Any, who: str) -> None:

@@ -52,9 +52,10 @@ class LeaderGuess:
                 self._change(line.leader, BY_LOG)
 
     def answered(self, node: str, f: str, serves: bool) -> None:
-        """Note that a node has done the operation `f`, or has refused it because it does not lead.
+        """Update the guessed leader after a node has served (`serves`) or rejected operation `f` as a non-leader.
 
-        A deposed leader may go on serving. It counts again only after it, or its successor, has refused.
+        A deposed leader may keep serving, so its successes are ignored until it or its successor has rejected a
+        request.
         """
         self._serves[f][node] = serves
         leader = self._cluster.guessed_leader
@@ -67,7 +68,7 @@ class LeaderGuess:
             self._change(node, BY_ANSWERS)
 
     def learn(self) -> None:
-        """Find the operations that only one node serves. Call it before the first fault.
+        """Infer the initial leader from operations that only one node accepts. Call it before the first fault.
 
         Later refusals would mislead: a server that forwards requests refuses them, too, during an election.
         """

@@ -37,7 +37,7 @@ class LoggedLeaders:
         return self.leaders_in(await self.new_text())
 
     async def new_text(self) -> list[tuple[str, str]]:
-        """Return the node and the new lines of each log."""
+        """Return (node name, text appended since the last call) for each log file."""
         texts = await asyncio.gather(*(tail.read() for _, tail, _ in self._logs))
         return [(name, text) for (name, _, _), text in zip(self._logs, texts, strict=True)]
 

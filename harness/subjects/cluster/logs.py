@@ -23,7 +23,7 @@ CHUNK_BYTES: Final = 4 << 20
 OVERLAP_BYTES: Final = 64 << 10
 """The overlap between chunks, so that no message is cut in two."""
 LINES_MAX: Final = 20
-"""This many alarms of one kind are recorded from each section of a log."""
+"""The maximum number of alarms of one kind that are recorded per log, between two fault injections or heals."""
 EXCERPT_BYTES: Final = 16 << 10
 
 
@@ -70,7 +70,7 @@ async def fetch_logs(
 
 
 async def _search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
-    """Yield the alarms of a log that the system does not excuse, with their offsets in the whole log."""
+    """Scan a log in chunks, and yield the alarms that `log_excuses` does not match, with their file offsets."""
     for begin in range(0, size, CHUNK_BYTES):
         start = max(0, begin - OVERLAP_BYTES)
         if size <= CHUNK_BYTES:

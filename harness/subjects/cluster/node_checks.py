@@ -33,7 +33,7 @@ from kingslayer.nemesis.points import summed
 from kingslayer.options.config import Schedule
 
 CONDITION_S: Final = 3.0
-"""How long a node may take to return to its pre-fault condition, as a restarted server sets its limits."""
+"""How long a node's OS state may take to match its pre-fault snapshot, such as a restarted server's rlimits."""
 CONDITION_POLL_S: Final = 0.05
 DIFFERENCES_MAX: Final = 6
 LAST_LINE_BYTES: Final = 300
@@ -48,11 +48,11 @@ SPARED_MAX: Final = 3
 SERVICE_POLL_S: Final = 0.5
 
 Condition = Mapping[str, Sequence[str]]
-"""The state of a node that faults change, by part (rules, mounts, limits, …): one text for each item."""
+"""A snapshot of the OS state that faults can change: a list of entries per category (rules, mounts, limits, …)."""
 
 
 async def conditions(cluster: Cluster) -> dict[str, Condition]:
-    """Return the present condition of every node, by name."""
+    """Return a snapshot of each machine's firewall rules, mounts, limits and similar state, by machine name."""
     found = await asyncio.gather(*(node.condition() for node in cluster.machines.values()))
     return dict(zip(cluster.machines, found, strict=True))
 
@@ -82,7 +82,7 @@ async def _compare(node: Node, before: Condition, recorder: Recorder) -> None:
 
 
 def differences(before: Condition, after: Condition) -> list[str]:
-    """Describe the differences between two conditions of a node, in the parts that both have."""
+    """List the differences between two snapshots of a node's OS state, in the categories that both contain."""
     found = []
     for part in before.keys() & after.keys():
         had, has = Counter(before[part]), Counter(after[part])
@@ -96,7 +96,10 @@ def differences(before: Condition, after: Condition) -> list[str]:
 
 
 async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[str] = ()) -> None:
-    """Record a digest of every node's data, if the system has digests. Nobody waits for the `late` nodes."""
+    """Record each node's data checksum, retrying until they agree or time is up. No-op without checksum support.
+
+    The `late` nodes have not recovered, so a missing answer from them causes no retry.
+    """
     if not cluster.has_digest:
         return
     loop = asyncio.get_running_loop()
@@ -193,7 +196,7 @@ async def record_ends(cluster: Cluster, recorder: Recorder) -> None:
 
 
 async def watch_service(cluster: Cluster, name: str) -> None:
-    """Wait until a service ends by itself. The nodes cannot work then, and are not to blame.
+    """Monitor a shared service, such as a database, and raise if it crashes, so that the nodes are not blamed.
 
     Raises:
         ClusterError: it has ended, or its machine is gone.

@@ -9,7 +9,7 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms.files import raise_open_files
 
 OTHERS: Final = 100
-"""Open files of a run besides the clients' connections: nodes, logs, the history, modules."""
+"""The file descriptors reserved for everything except client connections: nodes, logs, the history, modules."""
 
 
 def allow_open_files(config: RunConfig) -> None:

@@ -36,7 +36,7 @@ from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s,
 POLL_S: Final = 0.02
 READY_POLL_S: Final = 0.1
 PATIENCE_S: Final = 20.0
-"""Each wait lasts at most this long, plus the workload's liveness bound. On an overloaded machine it lasts longer."""
+"""The timeout for each wait for progress. The workload's liveness bound is added, and overload extends it."""
 RESTART_S: Final = 60.0
 """How long a restarted server may take to serve. After that, the run goes on without it."""
 STRETCH_S: Final = 300.0
@@ -46,7 +46,7 @@ RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
 CANARY_LEAD_S: Final = 0.5
 OK_WANTED: Final = 100
-"""Without a time limit from the user, clients go on until they have this many successes."""
+"""The number of successful operations for which a run is extended, unless the user has set a time limit."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The final phase's timeout is this multiple of the baseline latency, but at least FINAL_TIMEOUT_S."""
@@ -127,7 +127,7 @@ class Pace:
         self._has_led.set()
 
     async def read_back(self) -> None:
-        """Read the last canary back, if that was not possible before the cluster had recovered.
+        """Verify the last canary, unless that is already done, and run the control experiment if one was lost.
 
         After a restart, a correct server may grant nothing until its longest TTL has expired. The canary has the
         longest TTL, so this method allows for that time before liveness is judged.
@@ -189,7 +189,7 @@ class Pace:
         self._starts[name] = node.starts
 
     async def _guard(self, due_s: float) -> None:
-        """Store a canary before the next fault. If half its TTL would be over by then, store another just in time."""
+        """Store a canary before the fault due at `due_s`. Replace it just before the fault if half its TTL is spent."""
         if (canaries := self._canaries) is None:
             return
         begin_s = self._now_s()

@@ -36,11 +36,11 @@ Ask = Callable[[], Awaitable[str]]
 
 POLL_S: Final = 0.05
 ASK_S: Final = 2.0
-"""How long to wait for an answer about a silent node: its state, its log, its membership."""
+"""The timeout for each diagnostic query about an unresponsive node: its state, its log, its membership."""
 
 READ_S: Final = 10.0
 READ_AGAIN_S: Final = 0.2
-"""How long a ready node has for one read, and the pause after a read without an answer."""
+"""The timeout of a probing read, and the pause before a failed probe is repeated."""
 
 START_AGAIN_S: Final = 1.0
 START_AGAIN_MAX_S: Final = 8.0
@@ -48,7 +48,7 @@ START_AGAIN_MAX_S: Final = 8.0
 
 TELL_S: Final = 5.0
 TASKS_MAX: Final = 3.0
-"""A machine with more runnable tasks per CPU is overloaded: the time that nodes get grows in proportion."""
+"""The load average per CPU above which the machine counts as overloaded, and timeouts grow in proportion."""
 
 LONGER_MAX: Final = 3.0
 """The largest factor by which overload extends a wait."""
@@ -121,7 +121,7 @@ async def require_answers(
     patience_s: float,
     tell: Callable[[str], None],
 ) -> None:
-    """Probe each node that served no client in the final phase with reads, and record those that never answer.
+    """Send probing reads to nodes that answered no client in the final phase, and record those that never answer.
 
     Call it after that phase, if all nodes are ready. The reads are not in the history. The arguments are those of
     `recover`, and:
@@ -145,7 +145,7 @@ async def require_answers(
 
 
 async def _why_no_answer(cluster: Cluster, client: Callable[[str], Client], name: str, call: Call) -> str:
-    """Ask a node once with a new client. Return why it does not answer; empty if it does."""
+    """Send `call` to a node through a new client. Return why it failed, or "" if the node answered."""
     one = client(name)
     try:
         await limited(READ_S, one.open)
@@ -219,7 +219,7 @@ async def silent_nodes(
 
 
 class _Watch:
-    """Waits for one node, and starts its server again whenever it is dead."""
+    """Waits until one node serves requests, and restarts its server whenever it has exited."""
 
     def __init__(self, cluster: Cluster, name: str, ask: Ask, may_start: bool) -> None:
         self.name = name

@@ -62,7 +62,7 @@ def find_system(name: str) -> Any:
 
 
 def default_system() -> str:
-    """Return the description in the current folder, for a command without a system.
+    """Return the name of the default TOML file in the current folder, for commands that name no system.
 
     Raises:
         UsageError: there is none.
@@ -77,7 +77,10 @@ def default_system() -> str:
 
 
 def nodes_min(name: str) -> int:
-    """Return the size of the smallest cluster of a description. A System in Python is not loaded for this."""
+    """Return the minimum cluster size that a TOML system declares.
+
+    For other systems return 1, without importing them.
+    """
     return info_of(find_system(name)).nodes_min if name.endswith(".toml") else 1
 
 

@@ -32,26 +32,29 @@ from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 
 MARGIN: Final = 1.5
-"""Election timeouts are random, so the next failover may take longer than the measured one."""
+"""The safety factor on the measured failover time, because election timeouts are randomized."""
 FAILOVER_S_MIN: Final = 0.75
-"""Shorter faults would hardly outlast their own injection."""
+"""The lower limit on the failover time to which scenarios are scaled. Shorter faults barely outlast their injection."""
 OP_TIMEOUT_S_MIN: Final = 0.25
 """The shortest operation timeout on real nodes, which may share two CPUs with the harness."""
 SEEN_WITHIN_NS: Final = 300_000_000
-"""A new leader still counts this long after an episode, because only the next status poll reveals it."""
+"""The grace period after an episode in which a newly seen leader is attributed to it, since status polls lag."""
 PATIENCE_S: Final = 30.0
 SITUATION: Final = "scenario's situation"
-"""The check that a verdict lists as a gap if all faults were injected, but their effect could not be observed."""
+"""The name of the check that is reported as not done if a scenario's faults ran, but their effect was not seen."""
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
 )
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
-"""A system with one of these workloads is a general store."""
+"""The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 
 
 def suited(config: RunConfig) -> RunConfig:
-    """Add the system's `small` options to the configuration if its scenario asks for them. The user's options win."""
+    """Add the system's `small` options, such as a low snapshot threshold, if the run's scenario needs them.
+
+    Options that the user has set take precedence.
+    """
     if not (scenario := scenario_in(config.nemesis)) or not scenario.facts.small:
         return config
     return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
@@ -74,17 +77,20 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
 
 
 def concerns(scenario: Scenario, system: System) -> bool:
-    """Return False if a scenario needs a shared service and the system has none. The suite then does not list it."""
+    """Return whether a scenario is relevant to a system.
+
+    It is not if it needs a shared service that the system lacks.
+    """
     return not scenario.facts.services or bool(services_of(system))
 
 
 def unmixed(system: System, impossible: Collection[str]) -> set[str]:
-    """Return the fault families to drop from a scenario's [mix]: impossible ones, and those outside `survives`."""
+    """Return the fault families that a scenario's random [mix] must omit: the impossible and the untolerated ones."""
     return {*impossible, *(FAMILIES.keys() - (info_of(system).survives or FAMILIES))}
 
 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
-    """Return why a scenario cannot be played, even if a user asks for it; empty if it can. See `why_unfit`."""
+    """Return why a scenario cannot run on this cluster at all, or "" if it can. `why_unfit` is stricter."""
     if not concerns(scenario, system):
         return "it needs a service that the nodes share, such as a database"
     if nodes < scenario.facts.nodes_min:
@@ -172,7 +178,8 @@ async def timed(
     """Measure the failover time and scale a scenario to it. Return (config, schedule, failover in seconds).
 
     Args:
-        draft: the plan from before the boot. The nodes are equipped for its families.
+        draft: the schedule planned before the boot. Only its fault families can be used, as the nodes are set up for
+            them.
     """
     measured_s = None if facts.services else await measure_failover(cluster, guess)
     failover_s = MARGIN * measured_s if measured_s else info_of(cluster.system).failover_s or USUAL_FAILOVER_S
@@ -222,7 +229,7 @@ class Reached:
     nodes: int = NODES_FOR_FAILOVER
 
     def check(self, history: History) -> Verdict:
-        """Return valid if an episode was complete, and else unknown."""
+        """Return valid if at least one episode had all its faults and the intended effect, and otherwise unknown."""
         if self.facts is None:
             why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
@@ -264,7 +271,7 @@ def _count(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
 
 
 def _elections(history: History) -> list[int]:
-    """Return the times at which a node was guessed to be a new leader, or first said that it leads a term."""
+    """Return the times at which a new leader was observed, from node statuses or from the harness's guesses."""
     last: dict[object, tuple[object, object]] = {}
     found = []
     for op in history.non_client_events:

@@ -161,7 +161,7 @@ class Session:
         return {**info_of(self.system).not_in_all, **left_out(config, self.backend, self.system)}
 
     def impossible(self, config: RunConfig) -> dict[str, str]:
-        """Return the families that a scenario must not have, each with the reason."""
+        """Return the fault families that scenarios cannot use on this system and backend, each with the reason."""
         return {**info_of(self.system).not_in_all, **impossible(config, self.backend, self.system)}
 
     def fill(self, config: RunConfig) -> RunConfig:
@@ -340,7 +340,7 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
 
 
 def check_facets(config: RunConfig, workload: workloads.Workload, system: System) -> None:
-    """Check that the system has the facets that the workload needs, in the chosen varieties.
+    """Check that the system offers each facet (group of operations) that the workload or `--facet` asks for.
 
     Raises:
         UsageError: a facet is missing.
@@ -363,7 +363,7 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
 
 
 def _cas_lack(system: System) -> str:
-    """Describe the limit of the system's compare-and-set for an error message; "" if it has none."""
+    """Return how the system's compare-and-set falls short, as a phrase for an error message; "" if fully supported."""
     info = info_of(system)
     return "has no cas operation" if not info.has_cas else "" if info.cas_creates else "has no cas that creates a key"
 
@@ -448,7 +448,7 @@ def run(
 
 
 def _job(session: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
-    """Return what the sandbox of a session needs for a run."""
+    """Build the Job that tells the sandbox which run to execute, and which files it needs."""
     config, description = prepared.config, Path(prepared.config.system)
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))

@@ -21,7 +21,7 @@ _FRAME: Final = re.compile(
 _MESSENGER: Final = re.compile(
     r"(runtime|sync|log|java|jdk|sun|net/http)[./]|go\.uber\.org/zap|__|.*\.([Pp]anic|Fatal|[Mm]ust|[Aa]ssert)\w*$"
 )
-"""Functions of runtimes and loggers, which only deliver the message."""
+"""Matches stack frames of runtimes, loggers and assertion helpers, which are skipped to find the real source."""
 
 
 def place_of(log: bytes, at: int) -> str:

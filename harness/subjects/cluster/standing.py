@@ -43,18 +43,18 @@ T = TypeVar("T")
 
 
 class StandingCluster:
-    """Machines, and the system that runs on them. The methods block; call them from the main thread.
+    """A reusable cluster with a blocking API, as the `cluster` fixture provides. Call it from the main thread.
 
     Args:
-        session: it was opened before the process had an event loop or a thread.
+        session: the system and backend. Open it before the process has an event loop or a second thread.
         config: gives the number of machines, and the defaults of `boot` and `facet`.
         store: the folder that keeps the runs.
         observer: gets the messages about each run.
-        parts: the usual parts of the nodes, see parts.Parts. A run that needs more gets new machines. With None, each
-            run has the parts that it would have alone.
+        parts: the nodes' default instrumentation; see parts.Parts. A run that needs more gets new machines. With None,
+            each run gets only the instrumentation that it needs.
 
     Attributes:
-        last_result: of the latest run, also if a test's timeout has ended that run.
+        last_result: the result of the latest run, even if a test's timeout ended that run.
     """
 
     def __init__(
@@ -123,7 +123,10 @@ class StandingCluster:
         return self._wait(work, None)
 
     def _wait(self, work: Coroutine[Any, Any, T], stop: Stop | None) -> T:
-        """Run a coroutine. A test's timeout sets `stop`, or else cancels the coroutine."""
+        """Run a coroutine to completion.
+
+        If the test times out, set `stop`, or cancel the coroutine if `stop` is None.
+        """
         try:
             require_plain_caller("the cluster", handles_signals=False)
         except UsageError:
@@ -204,7 +207,7 @@ class StandingCluster:
         return nemesis.parts_for(families, self.backend.lacks).union(self._usual_parts or ())
 
     async def _equip(self, names: list[str], parts: frozenset[str], stop: Stop) -> None:
-        """Replace the machines unless they have these names and parts."""
+        """Recreate the machines, unless they already have these names and this instrumentation."""
         if (names, parts) != ([*self.nodes], self._parts):
             if self.nodes:
                 await certainly(self._cluster.down())

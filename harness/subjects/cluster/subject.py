@@ -50,14 +50,20 @@ from kingslayer.workloads.workload import stuck_after_s, traits_of
 
 STATUS_POLL_S: Final = 0.25
 RECOVER_S: Final = BOUND_S + 1.0
-"""How long nodes may take to serve again, plus the length of the longest fault. The checker needs BOUND_S."""
+"""How long nodes may take to recover after the last heal; the longest fault's duration is added.
+
+It slightly exceeds BOUND_S, so that the recovery checker sees a long enough wait.
+"""
 FINAL_S: Final = 15.0
 DENSE_S: Final = 2.0
-"""With a shorter --interval, faults are meant to hit a cluster that still recovers, so only the first one waits."""
+"""The shortest `--interval` at which faults wait for recovery.
+
+Below it, they hit a cluster that is still recovering.
+"""
 CLIENT_PROCESSES: Final = 4
 """The default number of client processes, if a fault needs them."""
 STATED_SHARE: Final = 0.5
-"""A declared failover time is a worst case. A scenario's outage bound uses at least this fraction of it."""
+"""In a scenario, the outage checker assumes a failover of at least this fraction of the declared worst case."""
 
 
 class ClusterSubject(Subject):
@@ -141,7 +147,10 @@ class ClusterSubject(Subject):
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
 
     def _shorten(self, run: Run, done: int) -> float | None:
-        """Return a time limit if no more episodes are needed: a replica is stuck, or the leader has become known."""
+        """Return the run's new time limit if the faults after the first `done` should be skipped, and otherwise None.
+
+        They are skipped if a replica is stuck, or if they were only added to hit an unknown leader that is now known.
+        """
         if self._replicas and self._replicas.has_found:
             return self.config.time_limit_s
         if self._if_aimed is None or self._if_aimed[1] != done or self._aim.has_taken_turns:
@@ -186,7 +195,7 @@ class ClusterSubject(Subject):
             raise
 
     async def prepare(self, run: Run) -> Sequence[Job]:
-        """Note the condition of the nodes, start the client processes, and return the jobs that watch both."""
+        """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
         cluster = self._cluster
         self._conditions = await node_checks.conditions(cluster) if self._faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
@@ -216,7 +225,7 @@ class ClusterSubject(Subject):
             await self._watcher.pause(STATUS_POLL_S)
 
     def client(self, node: str) -> Client:
-        """Return the workload's client on the facets of a node."""
+        """Create a workload client that talks to the given node."""
         config = self.config
         names = map(config.facet, self._workload.facets)
         client = self._workload.client(*(self._cluster.facet(name, node, config.options) for name in names))

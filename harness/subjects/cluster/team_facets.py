@@ -1,11 +1,11 @@
 """Exposes the team library as facets of any system, so that workloads can test it: `--facet lock=team`.
 
-Each object uses one node, and nothing is renewed in the background. After an unknown outcome, the library looks what
-happened. So a call here can send several requests, but it has one effect at most.
+Each object uses one node, and nothing is renewed in the background. After an unknown outcome, the library reads the
+state to find out what happened. So a call here can send several requests, but it has one effect at most.
 
-The workloads test what the library promises, which is more than the service's leases do: a holder keeps what it has
-until it releases it or its own timer expires, even if the service ends its lease early. So a facet says that something
-has ended only when the library would let another agent have it.
+The workloads test what the library promises, which is more than the service's leases do: a holder keeps its lock,
+leadership or claim until it releases it or its own timer expires, even if the service ends its lease early. So a facet
+reports a lease as ended only when the library would let another agent have it.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class _TeamFacet:
 
 
 class TeamLock(_TeamFacet):
-    """The lock facet, implemented with file holds. It has no fencing tokens."""
+    """The lock facet, implemented with the team library's file locks. It has no fencing tokens."""
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -80,7 +80,7 @@ class TeamLock(_TeamFacet):
             await asyncio.sleep(POLL_S)
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
-        """Hold the file if nobody else does."""
+        """Acquire the file's lock without waiting, or raise Definite if another client holds it."""
         if (grant := await self._take(key, ttl_s)) is None:
             raise Definite("another client holds the lock")
         return grant
@@ -95,7 +95,7 @@ class TeamLock(_TeamFacet):
         return await _ended(key, self._holds.release(key))
 
     async def is_held(self, grant: Grant) -> bool:
-        """Ask whether the hold keeps others out."""
+        """Return whether this grant still prevents other clients from acquiring the lock."""
         with _as_op_errors():
             return grant.id in await self._holds.standing()
 
@@ -206,11 +206,11 @@ class TeamTasks(_TeamFacet):
         return TaskStatus(state, card.epoch, card.claim.agent if card.claim else None, result)
 
     async def offer(self, claim: Claim, worker: str) -> Claim:
-        """Hand a task over."""
+        """Transfer a claimed task to another worker, and return the new claim."""
         return await self._pass(claim, worker, None)
 
     async def steal(self, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
-        """Take a task over."""
+        """Take a claimed task away from its holder for `worker`, and return the new claim."""
         return await self._pass(claim, worker, capabilities)
 
     async def _pass(self, claim: Claim, worker: str, capabilities: Sequence[str] | None) -> Claim:
@@ -250,7 +250,7 @@ async def _ended(key: LeasedKey, release: Awaitable[bool]) -> bool:
 
 
 def _now_s() -> float:
-    """Return the clock that the clients share. In a simulation it is the simulated one."""
+    """Return the event loop's time, which all clients share. It is virtual in a simulation."""
     return asyncio.get_running_loop().time()
 
 

@@ -39,7 +39,10 @@ class Raised(NamedTuple):
 
 
 def bugs_in(log: bytes) -> Iterator[Raised]:
-    """Yield the bugs in a log that begins and ends with a newline. Of a chain, only the last exception counts."""
+    """Yield the exceptions in a log that indicate bugs. The log must begin and end with a newline.
+
+    In a chain of exceptions, only the last one counts.
+    """
     for bare in re.finditer(rb"\n(AssertionError\b.*)(?=\n)", log):  # a logger may have dropped the traceback
         if not _CHAINED.match(log, bare.end() + 1):
             yield Raised(bare.start(), bare[1], True, "")

@@ -1,4 +1,4 @@
-"""Facets in separate processes, so that the fault `freeze` can stop real clients."""
+"""Runs clients in separate processes, so that the fault `freeze` can suspend them with SIGSTOP."""
 
 from kingslayer.harness.subjects.cluster.client_processes.parent import Host, Hosts
 

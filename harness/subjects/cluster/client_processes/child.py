@@ -31,7 +31,7 @@ from kingslayer.harness.subjects.cluster.team_facets import facet_factory
 
 @dataclass(frozen=True)
 class Address:
-    """The part of a node that facets need."""
+    """A node's name, IP address and folder: a serializable stand-in for a Node when a client is created."""
 
     name: str
     ip: str
@@ -80,7 +80,7 @@ class _Child:
             task.exception()  # retrieved and ignored: closing cannot change what was recorded
 
     async def _call(self, ask: Ask) -> Any:
-        """Return the result of a call. If the method yields values, send each as an answer of its own."""
+        """Execute a requested client method, and return its result. Items of an async iterator are streamed back."""
         if ask.method == "open":
             name, node = ask.args
             make = facet_factory(self._system_facets, name)

@@ -101,7 +101,7 @@ class Host:
         return self._command.state()
 
     async def lost(self) -> None:
-        """Wait until the process ends by itself.
+        """Wait until the client process exits unexpectedly, and then raise.
 
         Raises:
             ClusterError: it has ended.
@@ -135,11 +135,11 @@ class HostedFacet:
         await _Pending(self._host, self._facet, "open", (self._name, self._node))
 
     async def close(self) -> None:
-        """Close the facet, as soon as its process runs."""
+        """Ask the client process to close the facet, without waiting: the process may be frozen."""
         self._host.channel.send(Forget(self._facet))
 
     async def alive(self) -> None:
-        """Wait until its process runs, that is, until the client is not frozen."""
+        """Wait until the client process answers a ping, which it cannot do while it is frozen."""
         await _Pending(self._host, ALIVE, "alive", ())
 
     def __getattr__(self, method: str) -> Any:
@@ -149,7 +149,7 @@ class HostedFacet:
 
 
 class _Pending:
-    """A call of a method. It starts when the caller awaits it, or iterates over it if the method yields values."""
+    """A lazy remote method call, which is sent when it is awaited or, for a streaming method, iterated."""
 
     def __init__(self, host: Host, facet: int, method: str, args: tuple[Any, ...]) -> None:
         self._host = host
@@ -185,7 +185,7 @@ class _Pending:
 
 
 class Hosts:
-    """All client processes of a run. They receive new facets in turn.
+    """The pool of a run's client processes. New clients are assigned to them round-robin.
 
     Attributes:
         hosts: the processes by name.
@@ -212,7 +212,7 @@ class Hosts:
                 raise failed
 
     def facet(self, name: str, node: str) -> HostedFacet:
-        """Return an unopened facet of a node, in the next process."""
+        """Return a proxy for a new, unopened client of `node`, hosted in the next process in round-robin order."""
         return HostedFacet(next(self._turn), name, node)
 
     async def end(self) -> None:

@@ -16,14 +16,17 @@ from kingslayer.history.op import CATCH_UP
 
 POLL_S: Final = 0.1
 NUDGE_S: Final = 1.5
-"""After this time, one write is sent: in some systems, followers learn of a commit only with the next entry."""
+"""How long a replica may lag before an extra write is sent.
+
+Some followers learn of a commit only with the next entry.
+"""
 SILENT_S: Final = 5.0
-"""A node that does not answer for this long is left to the checker of recovery."""
+"""How long to wait for an unresponsive node. After that it is ignored here, and the recovery checker reports it."""
 LOOP_GAP_S: Final = 0.7
 LOOP_S: Final = 10.0
-"""A node is in a loop if it installs snapshots at most LOOP_GAP_S apart for this long."""
+"""A node counts as stuck in a snapshot loop if it keeps installing snapshots, at most LOOP_GAP_S apart, this long."""
 PROGRESS_FACTOR: Final = 3
-"""A replica that is still making progress gets this multiple of `bound_s`."""
+"""The overall catch-up timeout for a replica that is still making progress, as a multiple of `bound_s`."""
 
 
 @dataclass

@@ -43,7 +43,7 @@ class Evidence:
 
 
 def index_in(at: Any) -> int | None:
-    """Return the number in the `at` of a digest: 7, "7" or {"index": 7}. None if it is not a single number."""
+    """Extract the integer position from a digest's `at` field, such as 7, "7" or {"index": 7}; None if impossible."""
     if isinstance(at, dict) and len(at) == 1:
         (at,) = at.values()
     if isinstance(at, str) and at.isdecimal():

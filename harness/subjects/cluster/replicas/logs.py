@@ -18,7 +18,7 @@ from kingslayer.history.op import ELECTED
 
 PERIOD_S: Final = 0.5
 INDEXES_MAX: Final = 200_000
-"""How many indexes are remembered. A node that lags by more is not compared."""
+"""The number of recent log indexes whose digests are kept. A node that lags by more is not compared."""
 INSTALLED: Final = re.compile(
     r"(?i)\b(?:installed|restored|applied|loaded) (?:[a-z]+ ){0,3}snapshot\b|\bsnapshot (?:installed|restored)\b"
 )
@@ -94,13 +94,13 @@ class ReplicaLogs:
         self.installed_s: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Read until cancelled."""
+        """Poll the nodes' logs every PERIOD_S until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
             await self.read()
 
     async def read(self) -> None:
-        """Read the new lines."""
+        """Process new log lines: compare digests, count snapshot installs, and record elections."""
         async with self._reading:
             texts = await self._logs.new_text()
         for node, text in texts:

@@ -24,10 +24,13 @@ from kingslayer.options.config import RunConfig
 from kingslayer.workloads.canaries import VALUE, Canary
 
 BOUND_S: Final = 25.0
-"""How long a replica may make no progress, besides the longest fault. Leaders back off for ten seconds and more."""
+"""How long a lagging replica may make no progress. The duration of the longest fault is added to it.
+
+The bound is generous, because leaders may back off for ten seconds or more.
+"""
 BOUND_FAILOVERS: Final = 10
 _BESIDE_REGISTERS: Final = ("set", "append", "task-claim", "queue")
-"""Workloads without a canary, whose checks an extra register write does not disturb."""
+"""The workloads that have no canary of their own, but tolerate an extra register write to prod a lagging replica."""
 
 
 class ReplicaWatch:

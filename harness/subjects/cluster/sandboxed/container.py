@@ -1,4 +1,4 @@
-"""The main process of the harness's container. It ends when its stdin does, and the agents end with it.
+"""The main process of the harness's container. It exits when its stdin closes, which also stops the node agents.
 
 It starts with a handshake: it reads the Job, reports that the pipes exist, and reads the nodes' addresses.
 """
@@ -64,7 +64,7 @@ class SiblingBackend(RemoteBackend):
 
 
 async def _run_on_node(name: str, argv: Sequence[str]) -> LocalProgram:
-    """Let a waiting node run a command, and return the connection to it."""
+    """Start a command in a node's container, and return a process whose stdin and stdout are connected to it."""
     Path(f"{node.PIPES}/{name}.argv").write_text(json.dumps(argv))
     return await LocalProgram.start(["sh", "-c", _CONNECT, f"{node.PIPES}/{name}"])
 
@@ -79,7 +79,7 @@ def _listen(orders: BinaryIO, verdicts: queue.SimpleQueue[bytes]) -> None:
 
 
 def _write(lines: queue.SimpleQueue[bytes], output: BinaryIO) -> None:
-    """Write lines until an empty one comes. A slow connection to the caller must not hold the clients up."""
+    """Copy queued lines to `output` until an empty one. Runs in a thread, so a slow reader cannot block clients."""
     while line := lines.get():
         output.write(line)
         output.flush()

@@ -32,10 +32,10 @@ ELF_TYPE_AT, ELF_MOVABLE = 16, b"\3\0"  # ET_DYN
 
 
 def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
-    """Send the run's folder, with a folder frozen/NODE for each node.
+    """Add debugging data for each stopped node to the run's folder, and send the folder to the host.
 
-    Each has files.tar, threads.txt, and the result of SIGQUIT: stacks.txt for Go and Java, or else a core file
-    with all that gdb needs.
+    frozen/NODE holds files.tar, threads.txt, and the result of SIGQUIT: stacks.txt for Go and Java, or else a core file
+    with the binaries that gdb needs.
     """
     time.sleep(0.05)  # until every thread has taken its SIGSTOP
     Path("/proc/sys/kernel/core_pattern").write_text("/tmp/core.%P")  # noqa: S108
@@ -60,7 +60,7 @@ def hand_out(run: Path, runs: Path, send: Callable[[bytes], None]) -> None:
 
 
 def _nodes(runs: Path) -> dict[str, tuple[str, list[int]]]:
-    """Return each node's folder, as its agent sees it, and the processes of its server."""
+    """Return {node name: (path of its folder under /proc/PID/root, PIDs of its server)}."""
     spaces: dict[str, list[Path]] = defaultdict(list)
     for process in sorted(Path("/proc").glob("[0-9]*"), key=lambda path: int(path.name)):
         with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""The guest's first process. It sets the machine up for a job, records the run in a child, and hands out its files."""
+"""The init process of the emulated VM. It configures the VM, records one run, and sends the files to the host."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _import_all() -> None:
 
 
 def _make_disks() -> None:
-    """Format a disk for each latency, because that cannot be changed later.
+    """Create and format one in-memory disk for each latency in DISKS_US, because a disk's latency is fixed.
 
     They need no journal: a node whose power is cut has a file system of its own, in a file on this one.
     """
@@ -103,7 +103,7 @@ def _sleep_until_restored() -> None:
 
 
 def _pause_vm() -> None:
-    """Stop the machine until the host lets it go on. The clock may skip, so do not call this before a history ends."""
+    """Pause the VM until the host resumes it. The clock may jump, so call this only after the history is complete."""
     device = next(path for path in Path("/sys/bus/pci/devices").iterdir() if PVPANIC in (path / "device").read_text())
     with (device / "resource0").open("r+b") as file, mmap.mmap(file.fileno(), 2) as register:
         register[0] = 1

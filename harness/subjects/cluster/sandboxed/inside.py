@@ -28,7 +28,7 @@ def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evide
 
     Args:
         send: passes a line to the caller. It is called on the event loop, so it should not block.
-        wants_evidence: waits for the answer to Recorded, and returns whether it is KEEP.
+        wants_evidence: blocks until the caller has judged the run, and returns whether to send the nodes' data files.
     """
     store = Path(tempfile.gettempdir(), "kingslayer-store")
     store.mkdir()
