@@ -20,7 +20,7 @@ from kingslayer.clusters.systems.shared.answers import answers
 MOVE_LEADER: Final = "move-leader"
 NAMES: Final = ("snapshot", "compact", "defragment", MOVE_LEADER)
 MOVE_S: Final = 5.0
-"""How long the leader may stay after it has agreed to step down."""
+"""How long to wait for a new leader after a leadership transfer was accepted."""
 POLL_S: Final = 0.05
 
 Action = Callable[[Any, Node], Awaitable[dict[str, Any]]]

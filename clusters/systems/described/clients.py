@@ -1,4 +1,4 @@
-"""The table [client]: makes the facets from a shipped system, a client program, or HTTP requests."""
+"""The table [client]: builds clients from a built-in system's protocol, a client program, or HTTP requests."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NO_SERVERS = ("memory", "noop")
 
 
 class Clients:
-    """The clients of a described system. HTTP requests and a program may each give some of the facets.
+    """The client factories of a TOML-defined system. Some facets may use HTTP requests, and others a client program.
 
     Args:
         values: returns the values of the placeholders for a node.

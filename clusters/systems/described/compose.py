@@ -1,7 +1,7 @@
-"""A compose file as the cluster: its servers are the nodes, and what they depend on runs beside them.
+"""Builds a cluster from a Docker Compose file: its servers become nodes, and their dependencies shared services.
 
-Compose only reads the file. The harness starts each service's image on a node, as it starts any other server. So every
-fault works, and a server that is killed comes back with its address, its ports and its data.
+Docker Compose is used only to parse the file. The harness starts each service's image on a node, as it starts any other
+server. So every fault works, and a server that is killed comes back with its address, its ports and its data.
 """
 
 from __future__ import annotations
@@ -57,14 +57,14 @@ class _Volume(NamedTuple):
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
-    """Reads a bare `=` as a string. Compose writes YAML 1.2, and only YAML 1.1 reserves that word."""
+    """A YAML loader that reads a bare `=` as a string, as YAML 1.2 does. PyYAML follows YAML 1.1, which reserves it."""
 
 
 _Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)
 
 
 class ComposeFile:
-    """The services that are the nodes, with variables, anchors and env files resolved.
+    """A parsed Compose file, with its services divided into cluster nodes, supporting services and one-shot jobs.
 
     Attributes:
         where: the description's key and the file, for messages.
@@ -125,7 +125,7 @@ class ComposeFile:
         self._refuse_sharing()
 
     def _plan(self, wanted: Iterable[str], one_shots: set[str]) -> None:
-        """Choose the services that run beside the nodes, and their order."""
+        """Select the supporting and one-shot services to run, and sort them by their dependencies."""
         others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
         lasting = [*self.services, *others - one_shots]
         self.skipped: dict[str, str] = {}
@@ -149,7 +149,10 @@ class ComposeFile:
         self._lasting = sorted(lasting)
 
     def _only_prepares_files(self, name: str, lasting: Sequence[str]) -> bool:
-        """Return whether a one-shot service only prepares files: it has no database to migrate, or shares a volume."""
+        """Guess whether a one-shot service only prepares files, rather than migrating a database.
+
+        It does if the project has no supporting service, or if it shares a data volume with a long-running service.
+        """
         theirs = {
             volume.source
             for other in lasting
@@ -189,7 +192,7 @@ class ComposeFile:
         return dict(zip(nodes, replicas, strict=True)) | self.helpers | stand_ins
 
     def fixed_addresses(self, name: str) -> list[str]:
-        """Return the addresses that the file gives to a service."""
+        """Return the static IPv4 addresses that the Compose file assigns to a service."""
         networks = filter(None, (self._found[name].get("networks") or {}).values())
         return [network["ipv4_address"] for network in networks if "ipv4_address" in network]
 
@@ -239,7 +242,7 @@ class ComposeFile:
         raise ClusterError(f"{self.where} cannot be read without Docker Compose", "install Docker Compose")
 
     def _refuse_sharing(self) -> None:
-        """Refuse services that would behave differently as nodes, which share nothing but a network."""
+        """Raise UsageError if services use `network_mode`, `volumes_from` or a shared writable volume."""
         for name, service in self.used.items():
             if mode := service.get("network_mode"):
                 raise UsageError(
@@ -251,7 +254,10 @@ class ComposeFile:
         self._refuse_shared_volumes({})
 
     def _refuse_shared_volumes(self, counts: Mapping[str, int]) -> None:
-        """Refuse a volume through which containers could talk. `counts` replaces the file's numbers of replicas."""
+        """Raise UsageError if one container writes to a volume that another one mounts.
+
+        `counts` overrides the number of replicas of each service.
+        """
         uses = [
             (name, volume)
             for name in self._lasting
@@ -353,7 +359,7 @@ class ComposeServers:
 
 
 def _image(file: ComposeFile, name: str) -> Image:
-    """Return the image of a service. The two generations of Compose name an image that they build differently."""
+    """Unpack a service's image. For a locally built image, try the tag formats of both Compose v1 and v2."""
     service = file.used[name]
     *others, last = [service["image"]] if "image" in service else [f"{file.project}{sign}{name}" for sign in "_-"]
     for tag in (*others, last):
@@ -394,7 +400,7 @@ def _one_shot_dependencies(service: Service) -> list[str]:
 
 
 def _extra_hosts(service: Service) -> list[tuple[str, str]]:
-    """Return the names and addresses in `extra_hosts`. A node has no `host-gateway`."""
+    """Return the (name, address) pairs in `extra_hosts`, without `host-gateway` entries, which nodes do not support."""
     given = service.get("extra_hosts") or ()
     pairs = given.items() if isinstance(given, dict) else (re.split("[=:]", entry, maxsplit=1) for entry in given)
     return [(name, str(address).strip("[]")) for name, address in pairs if address != "host-gateway"]

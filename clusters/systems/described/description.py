@@ -115,7 +115,7 @@ class Description:
 
     Attributes:
         file: as the user named it, for messages.
-        folder: absolute; the file's relative paths begin here.
+        folder: the absolute path of the file's folder, against which its relative paths are resolved.
         defaults: the value of each option that `--option` does not set.
         info: the system's declared properties, including the allowed values of each option.
         requests: by facet, its table of HTTP requests.
@@ -157,7 +157,7 @@ class Description:
         return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
 
     def values(self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str]) -> dict[str, Any]:
-        """Return the values of `placeholders` for one node.
+        """Return the values of template placeholders, such as {ip} and {peers}, for one node.
 
         Args:
             node: one of the nodes, or a proxy with its name. The machine of a service counts as a first node.

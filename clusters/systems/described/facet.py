@@ -28,7 +28,7 @@ Arguments = dict[str, Any]
 
 
 class AnsweredNo(Definite):
-    """The server did the operation, and its answer is no: no such key, the lock is held, the grant has ended."""
+    """The server processed the request and declined it, for example because a key is missing or a lock is held."""
 
 
 class Unsupported(Exception):
@@ -63,7 +63,7 @@ class Channel(Protocol):
 
 
 class DescribedFacet:
-    """An object with the methods of a facet, each of which goes through a channel.
+    """A client that implements a facet, such as Lock, by forwarding each method call to a Channel.
 
     Args:
         facet: a name such as "lock".

@@ -27,11 +27,11 @@ _SUBMITTED: Final = {
     "deadlines": ("task.deadline_s",),
     "retries": ("task.retries_max", "task.attempts_max"),
 }
-"""The parts that a task queue has if `submit` sends one of these placeholders."""
+"""Maps each optional task queue feature to the placeholders whose use in the `submit` request implies it."""
 
 
 def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str) -> dict[str, Features]:
-    """Return the features by facet, and remove their keys from the tables of requests.
+    """Return each facet's optional features, and remove the keys that declare them from `requests`.
 
     Args:
         of_program: the facets that the client program implements. Their tables may only declare features.
@@ -109,6 +109,9 @@ def _result(raw: Mapping[str, Any], name: str) -> Any:
 
 
 def _returns(raw: Mapping[str, Any], name: str, field: str) -> bool:
-    """Return whether a request's `result` includes a field. A single path implies `term` and `epoch`."""
+    """Return whether the request `name` extracts `field` from its response.
+
+    A `result` that is a single path instead of a table counts as extracting `term` and `epoch`.
+    """
     result = _result(raw, name)
     return field in result if isinstance(result, dict) else result is not None and field in ("term", "epoch")

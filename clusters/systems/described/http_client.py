@@ -1,4 +1,4 @@
-"""The channel of a facet whose operations are described as HTTP requests."""
+"""HTTP clients for systems whose operations are defined as request templates in a TOML file."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class HttpChannel:
         raise Unsupported
 
     async def _new_session(self, arguments: Arguments) -> Any:
-        """Return the id of a new session; None if the description has no such request.
+        """Open a server session and return its id, or return None if the TOML file defines no `session` request.
 
         Raises:
             Definite: the request failed. Even if it created a session, that session holds nothing.
@@ -109,7 +109,7 @@ class _Seen(NamedTuple):
 
 
 class RegisterChannel(HttpChannel):
-    """The channel of a register. It also supports a cas that compares versions instead of values.
+    """The HTTP client for register operations. It also supports a compare-and-set on versions instead of values.
 
     Such a cas sends the version with which this client last read the old value; if there is none, it reads first. That
     is sound because one version of a key has one value: if the server accepts the version, the value was the old one.
@@ -175,7 +175,7 @@ class RegisterChannel(HttpChannel):
 
 
 class LockChannel(HttpChannel):
-    """The channel of a lock. Each grant has its own session, so renewing or releasing it affects no other lock."""
+    """The HTTP client for lock operations. Each grant gets its own session, so that locks end independently."""
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
@@ -196,7 +196,7 @@ class LockChannel(HttpChannel):
 
 
 class ElectionChannel(HttpChannel):
-    """The channel of an election. It remembers the lease, session and TTL of each successful campaign."""
+    """The HTTP client for elections. It remembers the lease, session and TTL of each successful campaign."""
 
     def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
@@ -217,7 +217,7 @@ class ElectionChannel(HttpChannel):
 
 
 class TasksChannel(HttpChannel):
-    """The channel of a task queue. Each claim opens its own session, such as a worker registration."""
+    """The HTTP client for a task queue. Each claim opens its own session, such as a worker registration."""
 
     _session: Any = None
 
@@ -234,7 +234,7 @@ class TasksChannel(HttpChannel):
 
 
 class QueueChannel(HttpChannel):
-    """The channel of a queue. It remembers the last delivery for `acknowledge`."""
+    """The HTTP client for a message queue. It remembers the last delivered message for `acknowledge`."""
 
     _delivery: Arguments | None = None
 
@@ -253,7 +253,7 @@ class QueueChannel(HttpChannel):
 
 
 class LogChannel(HttpChannel):
-    """The channel of a log. It converts the server's offsets to 1-based ones."""
+    """The HTTP client for an append-only log. It converts the server's offsets to 1-based ones."""
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a log call, translating offsets in both directions."""
@@ -283,7 +283,7 @@ CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
     "queue": QueueChannel,
     "log": LogChannel,
 }
-"""The channels of the facets that need more than one independent request for each call."""
+"""The specialized HTTP client class for each facet that needs one. Other facets use HttpChannel."""
 
 
 def _has_nothing(reply: Reply) -> bool:

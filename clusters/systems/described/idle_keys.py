@@ -1,4 +1,4 @@
-"""Finds the keys of a description that have no effect beside its other keys."""
+"""Finds settings in a system's TOML file that have no effect, given the file's other settings."""
 
 from __future__ import annotations
 

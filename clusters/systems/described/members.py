@@ -84,7 +84,8 @@ class Members:
     async def ids(self, node: Node) -> dict[str, Any]:
         """Ask a node for the members, and return the id of each by its name.
 
-        One node leaves at a time. So a shorter list is a misread answer, which must not cost a member its data.
+        Only one node is removed at a time, so a list that lacks two or more nodes is rejected as misparsed. Trusting it
+        could erase the data of a node that is still a member.
 
         Raises:
             OSError, OpError: the node returns no usable list.
@@ -209,7 +210,7 @@ class Members:
 
 
 class _NotYet(Exception):
-    """The node that was asked agrees, but more nodes must."""
+    """A node has confirmed the membership change, but a majority has not yet."""
 
 
 class _Ended(Exception):

@@ -1,4 +1,4 @@
-"""The methods of the facets as data. They are read from the protocols, so a new method needs no code here."""
+"""The signatures of client methods, derived from the facet protocols by introspection."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Method(NamedTuple):
 
     @property
     def may_be_none(self) -> bool:
-        """Whether None is a result that means "there is none", as for a key that was never written."""
+        """Whether the method may return None for "not found", as a read of a missing key does."""
         return self.name == "read" or types.NoneType in typing.get_args(self.returns)
 
     @property

@@ -23,13 +23,13 @@ CREATE: Final = "create"
 """The optional request that creates a key only if it is missing. It replaces a cas from None."""
 
 GRANTS: Final = ("acquire", "try_acquire", "campaign", "claim")
-"""The methods that need a session first, if the description has that request."""
+"""The methods that acquire a lease. If a `session` request is defined, it is sent before each of them."""
 
 LEASE: Final = "lease"
 """An optional field in the result of a campaign, which `renew` and `resign` get as {leadership.lease}."""
 
 OLD_VERSION: Final = "old.version"
-"""The placeholder of a cas that compares versions. `read` says where its answer has the version."""
+"""The placeholder for the expected version in a compare-and-set. Its value comes from an earlier `read`."""
 
 NEVER_REFUSED: Final = ("write", "enqueue", "acknowledge")
 """The methods that return nothing and cannot be refused, so their `result` key is ignored."""
@@ -102,7 +102,7 @@ class Operation:
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
 
     def says_no(self, reply: Reply, values: Values) -> bool:
-        """Return whether the `result` of an operation that returns nothing, such as cas, says that it was refused."""
+        """Return whether a response's `result` field is false, meaning that an operation such as cas was refused."""
         if self._succeeded is None:
             return False
         said = self._succeeded.read(reply, values)
@@ -126,7 +126,7 @@ class Operation:
 def operations_of(
     facet: str, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str, features: Features = FULL
 ) -> dict[str, Operation]:
-    """Return the operations in the table of a facet, by name. The arguments are those of an Operation.
+    """Parse a table such as [client.lock] into Operations by method name. See Operation for the arguments.
 
     Raises:
         UsageError: the description is wrong.
@@ -180,7 +180,7 @@ def _check_cas(raw: Mapping[str, Any], where: str) -> None:
 
 
 def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
-    """Check that a follower's refusal is not taken for a missing key, which would look like a stale read."""
+    """Reject a `read` that lists one response as both "key missing" and "not leader", which would fake stale reads."""
     if isinstance(read, dict):
         listed = read.get("no"), read.get("not_leader", defaults.not_leader)
         missing, refusals = (responses if isinstance(responses, list) else [responses] for responses in listed)
@@ -190,7 +190,7 @@ def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
 
 
 def _remembered(name: str, raw: Mapping[str, Any]) -> list[str]:
-    """Return the placeholders of one request that come from the answers to other requests of its facet."""
+    """Return the placeholders that request `name` may take from earlier responses, such as {old.version}."""
     match name, raw:
         case _, {"campaign": {"result": dict(fields)}} if LEASE in fields:
             return [f"leadership.{LEASE}"]

@@ -1,4 +1,4 @@
-"""The channel of a facet that a client program implements; docs/reference-client-program.md has the protocol."""
+"""Runs a user's client program, and exchanges JSON lines with it; see docs/reference-client-program.md."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class Conversation:
         self._idle.set()
 
     async def wait_idle(self) -> None:
-        """Wait until the last request is answered, even if its caller was cancelled. Raise the error of `fail`."""
+        """Wait until the pending request is answered, even if its caller was cancelled. Raise if `fail` was called."""
         await self._idle.wait()
         if self._failure is not None:
             raise self._failure
@@ -171,11 +171,11 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
 
 
 class ProgramChannel:
-    """One process of a client program, as one client of one node; see Channel.
+    """A Channel that sends calls to its own process of the user's client program, which talks to one node.
 
     Args:
         node: the arguments of the `open` request.
-        starting: shared by all clients of the system.
+        starting: the pool of programs that are still connecting, which all clients of the system share.
     """
 
     def __init__(self, command: Command, facet: str, node: Mapping[str, Any], starting: Starting) -> None:

@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 
 OUTCOMES: Final = ("not_leader", "no", "fail", "ok")
 HAPPENED: Final = (200, 201, 204)
-"""The default of `ok`. 202 is missing: it promises only that the request may be done later."""
+"""The HTTP statuses that mean success by default. 202 is excluded, because it only promises later processing."""
 
 HEADER: Final = "header:"
 LINE: Final = re.compile(
@@ -97,7 +97,7 @@ class Request:
         self.placeholders = templates.names_in(texts)
 
     async def send(self, connection: HttpConnection, values: Values) -> tuple[str, Reply]:
-        """Send the request, once. Return the reply with its meaning: one of OUTCOMES, or "info".
+        """Send the request without retrying, and return (outcome, response). The outcome is in OUTCOMES, or "info".
 
         Raises:
             OpError: there is no reply.
@@ -121,7 +121,10 @@ class Request:
         return named if isinstance(named, str) else None
 
     def _filled_path(self, values: Values) -> str:
-        """Fill in the request path. A URL from the server loses its host, because a client talks to one node."""
+        """Fill in the request path.
+
+        If it starts with a server-supplied URL, strip the host to stay on the same node.
+        """
         if self._path.startswith("/"):
             return fill(self._path, values, _escaped)
         link, brace, rest = self._path.partition("}")

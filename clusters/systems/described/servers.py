@@ -47,7 +47,10 @@ class Servers(Protocol):
     builds: dict[str, str]
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
-        """Return the Launch of the node with these placeholder values. `nodes` includes the services."""
+        """Return how to start the server of the node with these placeholder values.
+
+        `nodes` includes shared services.
+        """
 
 
 def commands_of(description: Description) -> dict[str, list[str]]:
@@ -123,7 +126,10 @@ class ProgramServers:
         return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:
-        """Copy a program and its libraries, unless it is under `files`, where it may need its neighbours."""
+        """Make an executable available to the nodes, by copying it with its shared libraries if necessary.
+
+        A program under `files` or in a virtualenv runs in place, because it may need the files next to it.
+        """
         path = require_program(program, self._description.folder, where)
         if self._expose_environment(program, path.parent.resolve() / path.name):
             self.builds["binary"] = sha256(path)

@@ -1,4 +1,4 @@
-"""The tables [services.NAME]: databases and other servers that the nodes share. Each has a machine, and no clients."""
+"""The tables [services.NAME]: databases and other servers that the nodes share, each on its own machine."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Service(ABC):
 
     @abstractmethod
     def install(self) -> Sequence[Path]:
-        """Return the files that its machine must be able to read."""
+        """Prepare the service's program or image, and return the paths that its machine must be able to read."""
 
     @abstractmethod
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:

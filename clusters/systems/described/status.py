@@ -29,7 +29,7 @@ ROLES: Final = {
     **dict.fromkeys(("candidate", "precandidate"), "candidate"),
     **dict.fromkeys(("learner", "nonvoter", "observer"), "learner"),
 }
-"""The usual names of roles, in lower case, and without the "State" of Go's libraries."""
+"""Maps common role names to kingslayer's four roles. Keys are lower case, without a prefix as in "StateLeader"."""
 
 
 class _StatusTable(RequestTable, kw_only=True):
@@ -85,7 +85,9 @@ class Status:
         self._idle: dict[str, ProgramChannel] = {}
 
     async def reset(self, nodes: Sequence[Node]) -> None:
-        """Switch to a newly booted cluster. With `atomic`, wait until its statuses are plausible.
+        """Forget the previous cluster's state.
+
+        If `atomic` is set, wait until the new nodes report plausible statuses.
 
         Raises:
             ContractError: they stay implausible, so a run would report a false anomaly.
@@ -148,7 +150,7 @@ class Status:
 
     @property
     def has_ids(self) -> bool:
-        """Whether the table says how the server names its nodes."""
+        """Whether [status] has an `id` key, which maps the server's own node ids to kingslayer's nodes."""
         return self._table.id is not None
 
     def ids(self) -> Mapping[str, str]:
@@ -156,7 +158,7 @@ class Status:
         return {name: known for known, name in self._names.items()}
 
     def name_of(self, leader: Any) -> str | None:
-        """Return the name of the node that a server names as its leader; None if it names none.
+        """Translate the leader id or address that a server reports into a node name; None if it reports no leader.
 
         Raises:
             ContractError: the description does not say how the server names its nodes.

@@ -30,7 +30,7 @@ It raises OSError, with the reason, if the step did not succeed.
 
 
 def step_of(raw: Any, description: Description, where: str, more: Collection[str] = ()) -> Step:
-    """Return the step that a key describes.
+    """Parse a TOML value into a Step: a port to connect to, an HTTP request, or a command.
 
     Args:
         raw: the value of the key.
@@ -91,7 +91,7 @@ def _command(raw: Any, description: Description, known: Collection[str], where: 
 
 
 async def succeed(request: Request, values: Values) -> Reply:
-    """Send a request on a connection of its own, and return its reply.
+    """Send a request on a new connection, and return the response if it indicates success.
 
     Raises:
         OSError: the request failed, or the response is not `ok`.

@@ -58,9 +58,9 @@ def system_class(file: str) -> type[DescribedSystem]:
 
 
 class DescribedSystem:
-    """The base of the classes that `system_class` makes; see System.
+    """The base class of Systems that are defined by a TOML file. `system_class` creates one subclass per file.
 
-    It has the methods of a capability only if the description has the table for it.
+    Optional methods, such as `status`, exist only if the file has the corresponding table, such as [status].
 
     Raises:
         UsageError: the description is wrong.
@@ -162,7 +162,7 @@ class DescribedSystem:
             return await self._upgrades.running_version(self.values(node))
 
     async def boot(self, nodes: Sequence[Node]) -> None:
-        """Start the services and servers, and make the first calls. Errors quote the server's command line."""
+        """Start the services and servers, and smoke-test the client. Errors quote the server's command line."""
         self.nodes = nodes
         nodes = self._nodes
         if self.node_count not in (None, len(nodes)) and not self._compose.scales:
@@ -184,7 +184,7 @@ class DescribedSystem:
             raise
 
     async def _boot_services(self, names: Sequence[str]) -> None:
-        """Boot services one after the other. A one-shot service borrows the first node, which is still empty."""
+        """Boot the named services in order. One-shot jobs run on the first node, which is wiped afterwards."""
         machines = {node.name: node for node in self._machines}
         for name in names:
             if name in self._services:

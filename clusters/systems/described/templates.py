@@ -1,4 +1,4 @@
-"""Placeholders such as {ip} and {value:base64}. A value is put in once, and is never parsed again."""
+"""Expands placeholders such as {ip} and {value:base64} in a single pass: substituted values are not expanded again."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.described.tables import require_known
 
 ENCODINGS: Final = ("text", "base64", "hex")
 STORED: Final = frozenset({"value", "old", "new", "result"})
-"""The arguments that a server stores. They are JSON-encoded inside strings, to keep "1" distinct from 1."""
+"""The placeholders for values that the server stores. They are JSON-encoded, to keep "1" distinct from 1."""
 
 LISTS: Final = ("{peers:words}", "{others:words}")
 """The placeholders that expand to several command-line arguments."""

@@ -55,7 +55,7 @@ class Upgrades:
         self._versions = sorted(filter(None, (version, self.next_version)), key=len, reverse=True)
 
     async def running_version(self, values: Values) -> str:
-        """Return the known version that the server's response mentions, or else the whole response.
+        """Query a server's version. Return the old or new version if the response contains it, or else the response.
 
         Raises:
             OSError: the query failed.
