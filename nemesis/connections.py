@@ -1,6 +1,7 @@
 """The base of the connection faults, in which a TCP relay disturbs the traffic of some clients until the heal.
 
-In a cluster, each node has a link, which all its clients use. Of a library's workers, each has a link of its own.
+A *link* is one such relay. In a cluster, all clients of a node share a link. In a library test, each worker has its own
+link.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ HINT: Final = "the machine may be overloaded, or out of open files"
 
 
 class ConnectionParams(TargetParams, frozen=True):
-    """The base of these families' parameters: whose links are hit."""
+    """The base parameters of connection faults: the nodes or workers whose client connections are disturbed."""
 
     def trouble(self) -> Trouble:
         """Return the disturbance that the relays apply."""
@@ -34,11 +35,11 @@ class ConnectionParams(TargetParams, frozen=True):
 
 
 class LossParams(ConnectionParams, frozen=True):
-    """Parameters of a loss. Each connection loses one message, carries nothing after it, and is reset.
+    """Parameters of a lost request or response. Each connection drops one message and all later data, and is reset.
 
     Attributes:
-        after: how many messages of a connection pass before. So a client can connect again, and repeat its request.
-        hangs: the reset comes with the heal, and not at once. Until then, only a timeout ends the client's wait.
+        after: the number of messages that pass on each connection before the loss, so that retries can succeed.
+        hangs: if True, the connection hangs until the heal instead of being reset at once.
     """
 
     after: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
@@ -46,12 +47,12 @@ class LossParams(ConnectionParams, frozen=True):
 
 
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:
-    """Choose random LossParams. A third of the losses hit the first message, so that short connections are hit, too."""
+    """Return random LossParams fields. A third of losses drop the first message, so short connections are hit too."""
     return (*pick(random, nodes), max(0, random.randint(-3, 8)), random.random() < 0.5)
 
 
 def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
-    """Return whether the echo of a test request shows the expected disturbance; with None, a healthy link."""
+    """Return whether a test request through a relay behaved as `trouble` predicts; None means a healthy relay."""
     if trouble is None:
         return echo[:3] == (size, size, "open")
     of_answers = trouble.direction == "answers"
@@ -90,9 +91,9 @@ class Disturbance:
         return await self._measure(self._trouble, "a test request does not show the fault")
 
     async def heal(self) -> dict[str, Any]:
-        """Restore the links. The evidence includes the number of client connections that were hit.
+        """Restore the connections, and return evidence that includes how many were hit.
 
-        The silence of one worker goes on until others have what it had.
+        If a single worker was cut off, first wait until another worker has taken over its lock or task.
         """
         if self._workers is not None:
             await self._workers.outlast(self._is_lost)
@@ -125,7 +126,7 @@ class Disturbance:
 def connection_family(
     name: str, summary: str, params: type[ConnectionParams], choose: Callable[[Random, Sequence[str]], ConnectionParams]
 ) -> Family:
-    """Return a family of faults of single connections."""
+    """Build the Family for a fault that a TCP relay injects into client connections."""
     return Family(
         name=name,
         summary=summary,

@@ -25,7 +25,7 @@ Hold = Literal["links", "access", "connections", "servers", "clocks", "clients"]
 
 
 def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
-    """Choose a number on a logarithmic scale, with few digits, so that people can read it."""
+    """Draw a log-uniform number between `low` and `high`, rounded to `digits` significant digits."""
     return float(f"{math.exp(random.uniform(math.log(low), math.log(high))):.{digits}g}")
 
 
@@ -52,22 +52,22 @@ class Family:
         choose: returns random parameters. It takes every choice from its random source and has no side effects.
         build: returns the fault on running nodes. It gets a Cluster if the family has `needs` or `uses`, and else any
             protocols.NodeGroup.
-        effects: all that its faults can do. A fault that does less says so; see protocols.Fault.
+        effects: every Effect that its faults can have. A single fault may report fewer; see protocols.Fault.
         holds: the resources that a fault uses exclusively. Faults that share one are never active at once.
-        cluster_wide: whether a fault holds it on all nodes, and not only on the nodes that it hits.
+        cluster_wide: whether a fault reserves the resources in `holds` on all nodes, rather than only on its targets.
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
         tables: the TOML tables that give a described system this capability.
-        service_survives: what one of the shared services must promise to survive.
+        service_survives: a fault, such as "kill", that at least one shared service must list in `survives`.
         why_not_in_all: why `--nemesis all` leaves this family out. Empty if it does not.
         uses: the parts of nodes that it acts on (see parts.Parts), CLIENT_PROCESSES, or RELAYS.
         may_use: parts that it acts on where the backend has them.
-        interval_s: the longest default of --interval, in runs that have only such families.
-        spans_ms: the least and the most of each parameter that is a duration. Scenarios scale it only so far.
+        interval_s: an upper limit on the default of --interval. It applies only if all of a run's families set one.
+        spans_ms: the (minimum, maximum) of each duration parameter. Scenarios clamp scaled durations to this range.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
-        role: of the nodes that it hits in a run with several roles; see roles.py. None for the families of this folder.
-        wording: of its faults in reports.
+        role: restricts the targets to workers or to servers; see roles.py. None for ordinary cluster faults.
+        wording: how reports describe its faults.
     """
 
     name: str
@@ -109,12 +109,12 @@ class Family:
 
     @property
     def waits(self) -> bool:
-        """Whether its faults wait for their own trigger. They get their step's duration as the timeout `within_s`."""
+        """Whether this family's faults wait for a trigger, such as a failpoint, with `within_s` as the timeout."""
         return "within_s" in self.params.__struct_fields__
 
     @property
     def has_steps(self) -> bool:
-        """Whether its faults disturb the cluster for seconds before they can be verified."""
+        """Whether injection is a sequence of steps that takes seconds, as in a rolling restart."""
         return self.cluster_wide and Effect.RESTARTS in self.effects and not self.needs
 
     @property
@@ -123,7 +123,7 @@ class Family:
         return self.needs is HasUpgrades
 
     def given(self, params: Mapping[str, Any]) -> Family:
-        """Return this family without the exclusive resources that the parameter `shares` lists."""
+        """Return a copy of this family whose `holds` omits the resources that `params["shares"]` lists."""
         shared = params.get("shares")
         return replace(self, holds=tuple(hold for hold in self.holds if hold not in shared)) if shared else self
 
@@ -158,7 +158,7 @@ class Family:
         return msgspec.json.decode(msgspec.json.encode(self.choose(random, nodes)), type=dict[str, Any])
 
     def plan_untargeted(self, random: Random, nodes: Sequence[str]) -> dict[str, Any]:
-        """Return random parameters without the target. If there are no others, use no random numbers."""
+        """Return random parameters other than the target nodes. If there are none, `random` is left untouched."""
         own = set(self.params.__struct_fields__).difference(TargetParams.__struct_fields__)
         return {name: value for name, value in self.plan(random, nodes).items() if name in own} if own else {}
 

@@ -1,4 +1,4 @@
-"""Shapes of partitions: which node does not hear which others. Pure functions. "Grudge" is Jepsen's word for it."""
+"""Computes which links a partition of each shape cuts. As in Jepsen, such a map is called a "grudge"."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ NODES_MIN: Mapping[str, int] = {"majority": 3, "bridge": 3, "majorities-ring": 4
 """The smallest cluster for a shape. It is 2 for shapes that are not listed."""
 
 Grudge = dict[str, frozenset[str]]
-"""By node, the nodes that it does not hear. If two nodes do not hear each other, both directions are cut."""
+"""Maps each node to the nodes whose packets it drops."""
 
 
 def possible_shapes(count: int) -> list[Shape]:
@@ -21,7 +21,7 @@ def possible_shapes(count: int) -> list[Shape]:
 
 
 def check_order(shape: Shape | Literal["all"], order: Sequence[str]) -> None:
-    """Raise ValueError if an order of nodes cannot have a shape."""
+    """Raise ValueError if `order` repeats a node, or has too few nodes for the partition shape."""
     if twice := [name for name in order if order.count(name) > 1]:
         raise ValueError(f"`order` names {twice[0]} more than once")
     if len(order) < (least := NODES_MIN.get(shape, 2)):
@@ -29,7 +29,7 @@ def check_order(shape: Shape | Literal["all"], order: Sequence[str]) -> None:
 
 
 def grudge(shape: Shape, order: Sequence[str], leader: str | None = None) -> Grudge:
-    """Return which node does not hear which others.
+    """Return a partition of the given shape, as a map from each node to the nodes whose packets it drops.
 
     - halves: the first n // 2 nodes are cut off from the rest. If n is odd, the rest is a majority.
     - one: the first node is cut off from all others.

@@ -27,7 +27,7 @@ HINT = (
 )
 
 Link = tuple[str, str]
-"""A directed link: who sends, and who receives."""
+"""A directed network link, as (sender, receiver)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Burst:
 
     Attributes:
         count: the number of packets.
-        size: of each, in bytes.
+        size: the size of each packet, in bytes.
         spread_ms: how long they take at the link's bandwidth; 0 if that is not limited.
         wait_s: how long to wait until all packets have arrived.
     """
@@ -48,7 +48,7 @@ class Burst:
 
     @classmethod
     def of(cls, effects: PacketEffects) -> Burst:
-        """Return the packets that make these effects visible."""
+        """Return a burst of test packets that is sized and timed to detect these effects."""
         held_s = (effects.delay_ms + effects.jitter_ms) / 1000 + SETTLE_S
         if not effects.rate_kbit:
             return cls(wait_s=held_s)
@@ -71,7 +71,7 @@ class Tally:
     medians_ms: list[float] = field(default_factory=list)
 
     def add(self, sent: int, arrivals: Arrivals | None) -> None:
-        """Add the packets of one look."""
+        """Add the results of one burst of test packets. `arrivals` is None if no packet arrived."""
         self.sent += sent
         if arrivals is not None:
             self.arrived += arrivals.arrived
@@ -83,7 +83,7 @@ class Tally:
             self.medians_ms.append(arrivals.delay_ms_median)
 
     def shaped(self, effects: PacketEffects, burst_ms: float) -> list[str]:
-        """Compare with a link that has these effects.
+        """Return a message for each measurement that contradicts the expected packet effects.
 
         Random effects may differ from their mean by SIGMAS standard deviations.
 
@@ -108,14 +108,17 @@ class Tally:
         return wrong
 
     def cut(self, dropped: int) -> list[str]:
-        """Compare with a link that is cut; `dropped` is the number of packets that its firewall rule has counted."""
+        """Return error messages unless the link blocked all packets.
+
+        `dropped` is the firewall rule's packet counter.
+        """
         wrong = [f"{self.arrived} of {self.sent} packets arrive"] if self.arrived else []
         if dropped < self.sent:
             wrong.append(f"the firewall dropped only {dropped} of {self.sent} packets")
         return wrong
 
     def healed(self, effects: PacketEffects) -> list[str]:
-        """Compare with a link without effects, after these effects have ended."""
+        """Return error messages if the link still loses, duplicates, reorders or delays packets after the heal."""
         wrong = []
         if self.arrived != self.sent or self.duplicates or self.reordered:
             what = f"{self.duplicates} twice, {self.reordered} late"
@@ -178,8 +181,8 @@ async def wait_healed(
 
     Args:
         ends: the ends of the links, by name.
-        effects: the effects that have ended. None of them means that the links were cut.
-        leftovers: returns an objection for each node that still has firewall rules.
+        effects: the packet effects that were removed; all zero if the links were cut instead.
+        leftovers: returns an error message for each node that still has firewall rules.
 
     Raises:
         FaultError: a link does not work.
@@ -196,7 +199,7 @@ async def wait_healed(
 
 
 def evidence(tallies: Mapping[Link, Tally], looks: int) -> dict[str, Any]:
-    """Return what was measured on all links together."""
+    """Return the packet counts and the median delay over all links, as evidence for the history."""
     every_link = tallies.values()
     medians = sorted(median for tally in every_link for median in tally.medians_ms)
     return {
@@ -211,7 +214,7 @@ def evidence(tallies: Mapping[Link, Tally], looks: int) -> dict[str, Any]:
 
 
 def sums(counts: Mapping[str, Mapping[str, Mapping[str, int]]]) -> dict[str, int]:
-    """Return the sums of what all nodes have counted, by effect."""
+    """Sum the nodes' per-link packet counters into one total for each effect."""
     totals: dict[str, int] = {}
     for links in counts.values():
         for effects in links.values():

@@ -34,15 +34,15 @@ async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, 
 
     Args:
         look: measures, and returns a message for each mismatch.
-        what: the error's message if the objections remain.
+        what: the start of the error message if mismatches remain.
         hint: what the user can do then.
-        looks_max: the number of looks, PAUSE_S apart.
+        looks_max: the maximum number of polls, PAUSE_S apart.
 
     Returns:
-        The number of looks that it took.
+        The number of polls.
 
     Raises:
-        FaultError: the last look still had objections.
+        FaultError: the last poll still reported mismatches.
     """
     objections: list[str] = []
     for count in range(1, looks_max + 1):
@@ -86,12 +86,12 @@ async def wait_states(
     *,
     looks_max: int = STATE_LOOKS_MAX,
 ) -> dict[str, str]:
-    """Wait until the servers have a state, and return the states as evidence.
+    """Wait until each named server is in one of the `wanted` process states, and return the states by node.
 
     Args:
         names: the nodes to wait for.
-        wanted: the states that are right.
-        what: the error's message otherwise.
+        wanted: the acceptable states, such as {"dead"}.
+        what: the start of the error message on timeout.
         looks_max: see `until`.
 
     Raises:
@@ -120,7 +120,7 @@ async def require_running(nodes: Mapping[str, BasicNode], names: Collection[str]
 async def restart_dead(group: NodeGroup[BasicNode], names: Collection[str]) -> dict[str, Any]:
     """Start the servers that are dead on these nodes.
 
-    A server that ends again does not keep the fault from being over. The checker of recovery judges it.
+    A server that crashes again does not fail the heal; the recovery checker judges that crash.
 
     Returns:
         Evidence: the servers' `states`, and the nodes that were `restarted`.
@@ -135,9 +135,9 @@ async def restart_dead(group: NodeGroup[BasicNode], names: Collection[str]) -> d
 
 
 async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:
-    """Return how long the logs of these nodes are, for the result of an injection or a heal.
+    """Return the current size of each log of these nodes, as {"logs": {"node/log": bytes}}.
 
-    A server may panic under some effects. The checker of logs then excuses what it wrote between the two sizes.
+    Faults record this at injection and at heal, so that the log checker can excuse panics between the two offsets.
     """
     sizes: dict[str, int] = {}
     for node in (cluster.nodes[name] for name in names):

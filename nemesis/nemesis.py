@@ -42,18 +42,18 @@ class Fallback(Protocol):
     """Decides how an episode continues if the leader is unknown, or if an awaited event does not occur."""
 
     def leader(self, episode: int) -> str | None:
-        """Return the node that takes the place of an unknown leader; None for the first node."""
+        """Return the node to treat as the leader in this episode; None selects the first node."""
 
     def does_without(self, when: When) -> bool:
-        """Return whether to inject a fault although its event did not occur. It then targets the last follower."""
+        """Return whether to inject a fault, on the last follower, even though its trigger event did not occur."""
 
 
 class Nemesis:
-    """Implements protocols.Client. Calls about different faults may run at the same time.
+    """Injects and heals faults through the Client interface. Calls for different faults may run concurrently.
 
     Args:
         nodes: what the faults act on, unless they name a role.
-        watcher: waits for moments. Without it, no fault can wait for one.
+        watcher: detects trigger events, such as elections. Without it, faults cannot wait for events.
         roles: the nodes of each role, in a run that has several.
 
     Attributes:
@@ -126,7 +126,7 @@ class Nemesis:
         return [Call(HEAL, number, {"kind": self._active[number].family.name}) for number in reversed(self._active)]
 
     def verified(self) -> list[str]:
-        """Return the families of the active faults that were verified, or that restart servers in many steps."""
+        """Return the family names of the active faults that are verified, or whose multi-step injection has begun."""
         return [each.family.name for each in self._active.values() if each.verified or each.family.has_steps]
 
     def next_s(self, schedule: Schedule) -> float:
@@ -213,7 +213,7 @@ class Nemesis:
         return {"kind": each.name} | params | found | resolved | measured
 
     async def _ranks_in(self, episode: int) -> dict[str, str]:
-        """Map an episode's ranks to nodes, with n1 for the leader. The leader is looked up once per episode."""
+        """Map the schedule's node names to real nodes for one episode, so that "n1" is the leader at its start."""
         if not episode:
             return {}
         async with self._ranking:

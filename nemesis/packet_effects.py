@@ -15,7 +15,7 @@ DELAY_MS_MAX: Final = 10_000
 
 
 class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
-    """Effects on packets. An effect of 0 does not happen.
+    """Network effects on packets, as with netem. A value of 0 disables an effect.
 
     Attributes:
         delay_ms: how long each packet is held.

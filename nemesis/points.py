@@ -1,12 +1,12 @@
-"""Failpoints: a server's thread is held at a system call or a function, and then the fault strikes.
+"""Failpoints: a server's thread is suspended at a system call or a function, and then the fault strikes.
 
-A *site* is a system call on a file, or a function. A *point* is one visit to a site. The seed cannot plan
-sites, because only the running server shows them. So a fault looks briefly which sites are in steady use, and then
-waits in stages: for a rare site, for the steady site that was hit least often, and for any site. The stored schedule
-gets the site that was hit, so a replay waits for that one.
+A *site* is a system call on a file, or a function. A *point* is one visit to a site. Sites cannot be planned from the
+seed, because they are discovered by tracing the running server. A fault first traces briefly to find the *steady*
+(frequently visited) sites. It then waits in stages: for a rare site, for the least-hit steady site, and for any site.
+The site that was hit is stored in the schedule, so a replay waits for the same one.
 
-Rare work that the server repeats, such as a compaction, may come less often than a fault lasts. So a crash first waits
-for its next round, until each of its calls has had a crash before it and a crash after it.
+Periodic work, such as compaction, may not occur during a fault's usual wait. Crash faults therefore wait longer for
+such work, until each of its calls has been tested with a crash before it and a crash after it.
 """
 
 from __future__ import annotations
@@ -49,23 +49,26 @@ INTERVAL_S: Final = 3.0
 ANY_SITE: Final = "any"
 ALL_SITES: Final = "all"
 AFTER: Final = "-after"
-"""The suffix of an action that strikes after its call. See Points.arm."""
+"""The suffix, as in "kill-after", for an action that happens after the system call instead of before it."""
 CRASHES: Final = ("kill", "power")
 REPEATS_MAX: Final = 8
-"""A sweep covers this many calls at one site of a recurring activity."""
+"""If periodic work, such as compaction, repeats a system call, at most this many repetitions get their own crash."""
 HOLD_MS_MAX: Final = 5000
 LOOK_S: Final = 0.3
-"""Sites that are visited in this time are in steady use."""
+"""How long to trace the servers before choosing a failpoint. Sites visited in this time count as frequent."""
 RARE_VISITS_MAX: Final = 100
 PERIOD_S_MAX: Final = 10.0
 SHORT_PERIOD_S: Final = 2.0
-"""No crash waits for a longer period while frequent snapshots or compactions have sites that were never hit."""
+"""Replaces PERIOD_S_MAX, the longest period of work that a crash waits for, while frequent sites remain untested.
+
+This applies only if the server renames or truncates files frequently, as in snapshots or compactions.
+"""
 PERIODS: Final = 2
 """How many periods of a recurring activity, such as compaction, a crash waits for its site."""
 OTHERS_S: Final = 0.25
-"""When one node is hit, the others have this long to reach their point."""
+"""After the first target node reaches its failpoint, how long to wait for the other targets to reach theirs."""
 DONE_LOOKS: Final = 750
-"""A hold and the death of a busy server may take 15 s."""
+"""The number of polls (15 s) for a failpoint's action to finish, including the exit of a busy server."""
 START_LOOKS: Final = 500
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
@@ -89,9 +92,9 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
             With "all", `nth` counts the system calls at all sites together.
         pattern: a regular expression that is found in the name of each site that the fault may choose.
         nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
-        during: provokes rare sites. "start" kills the servers first, and starts them. An action of the family admin is
-            asked of them, if the system has it. Without a site, such a fault takes the nth site of this work.
-        within_s: how long the fault waits for its point. By default from the start of its step to the stop.
+        during: an activity to provoke, in order to reach rare sites: "start" restarts the servers, and an admin action
+            is requested if the system has it. Without `site`, the fault hits the nth site of that activity.
+        within_s: how long to wait for the failpoint. It defaults to the fault's duration in the schedule.
     """
 
     hold_ms: float = 20.0
@@ -111,12 +114,15 @@ class PointParams(TargetParams, frozen=True, kw_only=True):
             raise ValueError(f"pattern {self.pattern!r} is not a valid regular expression: {error}") from None
 
     def watched(self) -> str:
-        """Return the pattern of the sites that the nodes are to watch."""
+        """Return the regular expression for the system calls or functions to trace."""
         return self.pattern
 
 
 def choose_hold_ms(random: Random, action: str) -> float:
-    """Choose how long the thread is held. Before a crash: long enough to reply, too short for periodic flushes."""
+    """Choose how many milliseconds a thread is suspended at the failpoint.
+
+    Before a crash the time is short: enough for other threads to send replies, but not for a periodic fsync.
+    """
     return log_uniform(random, 30, 1500, 2) if action == "delay" else log_uniform(random, 5, 60, 2)
 
 
@@ -144,7 +150,7 @@ class Stage(NamedTuple):
 
 
 def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
-    """Return the sites of several nodes as one table, the rarest first."""
+    """Merge the failpoint statistics of several nodes by site name, with the least-visited sites first."""
     total: dict[str, Site] = {}
     for sites in found:
         for name, site in sites.items():
@@ -160,11 +166,12 @@ def summed(found: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
 
 
 def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
-    """Return the stages of the wait: rare sites, then the least-hit steady site, then any site.
+    """Return the order in which to arm failpoints: rare sites, then the least-hit frequent site, then any site.
 
     Args:
-        sites: those that it may hit, as far as they are known. Sites that nobody has seen yet are rare.
-        action: of the fault. A rare site gets each action once at its first chance, and then waits for its turn.
+        sites: the known candidate sites. Sites that are not known yet count as rare.
+        action: the fault's action. A rare site that has had this action is skipped while it has more hits than the
+            least-hit frequent site.
         nth: which visit to a steady site is held. At a rare site it is the first.
         salt: decides between sites that are equally rare.
     """
@@ -179,7 +186,7 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
 
 
 class Turn(NamedTuple):
-    """A moment in a recurring activity: before or after its nth visit to a site."""
+    """A crash position in periodic work, such as compaction: just before or after the `nth` visit to `site`."""
 
     site: str
     nth: int
@@ -187,9 +194,9 @@ class Turn(NamedTuple):
 
 
 def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[bool] = (False,)) -> Turn | None:
-    """Return a moment of a recurring activity that has had no crash yet, and deserves a longer wait.
+    """Return an untested crash position in the server's periodic work, or None if none is worth waiting for.
 
-    Renames and truncations come first: a crash beside them shows what the server does too early or too late.
+    Renames and truncations are preferred, because a crash next to them exposes wrongly ordered writes.
 
     Args:
         sides: the allowed values of `is_after`, the preferred one first.
@@ -222,7 +229,7 @@ def _mixed(name: str, salt: str) -> int:
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Return what happened at a point: `killed n2 in fdatasync of member/wal, call 14`."""
+    """Describe a failpoint fault for reports: `killed n2 in fdatasync of member/wal, call 14`."""
     params = fault.params
     if not isinstance(hits := params.get("hits"), Mapping):  # the injection has failed
         return sentences.listing(fault)
@@ -248,7 +255,7 @@ class AtPoint:
     """A fault that strikes each target node when it reaches a failpoint. The servers must be running.
 
     Args:
-        part: returns the points of a node.
+        part: returns a node's failpoint interface, for either system calls or functions.
         action: see parts.Points.arm.
         nth: see `stages`. With a site in `params`, it holds for that site.
         sides: whether it may strike before a call (False) and after it (True), the preferred side first.
@@ -315,7 +322,7 @@ class AtPoint:
         return await restart_dead(self._cluster, self._params.nodes)
 
     def _effects(self) -> list[Effect]:
-        """Return what the fault has done, and what its heal will do. A thread that was only held has no effect."""
+        """Return the Effects that checkers must allow for, including those of the heal. A mere delay has none."""
         actions = {hit.action for hit in self.hits.values()}
         had = {
             Effect.RESTARTS: self._during == "start" or not actions <= {"delay"},
@@ -329,14 +336,14 @@ class AtPoint:
         return self._during != "work"
 
     def _must_finish(self, name: str) -> bool:
-        """Return whether the provoked activity must not be cancelled. That is so for a start that was not hit."""
+        """Return whether to await this node's background task, not cancel it: true for a restart that was not hit."""
         return self._during == "start" and name not in self.hits
 
     def _may_hit(self, site: str) -> bool:
         return bool(re.search(self._params.pattern, site))
 
     async def _look(self) -> list[Stage]:
-        """Begin to watch the servers, and return what to wait for."""
+        """Start tracing the servers, and return the stages in which to arm failpoints."""
         params = self._params
         await every(
             (points.watch(params.watched()) for points in self._points.values()),
@@ -371,7 +378,7 @@ class AtPoint:
         return self._action + AFTER if self._is_after else self._action
 
     async def _wait(self, planned: Iterable[Stage]) -> None:
-        """Arm one stage after the other until a node is hit, and then disarm."""
+        """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them."""
         loop, params = asyncio.get_running_loop(), self._params
         if self._during == "start":
             await self._kill(params.nodes)
@@ -396,7 +403,7 @@ class AtPoint:
         return sum(site.visits for sites in found for site in sites.values())
 
     async def _begin_work(self, visits: int) -> None:
-        """Provoke the activity in `during`. For a start, wait until the server reaches its first site."""
+        """Trigger the restart or admin action named in `during`. For a restart, wait for the first traced call."""
         if self._provokes():
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
         for _ in range(START_LOOKS if self._during == "start" else 0):
@@ -411,7 +418,7 @@ class AtPoint:
             await administer(self._cluster, name, self._during)
 
     async def _end_work(self) -> None:
-        """Stop waiting for servers that may never answer."""
+        """Cancel the background restarts and admin requests that may hang, and wait for the remaining ones."""
         for name, task in self._work.items():
             if not self._must_finish(name):
                 task.cancel()

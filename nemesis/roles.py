@@ -1,7 +1,7 @@
 """Fault families restricted to one role, worker or server. For example, `kill-worker` is `kill` on a worker.
 
-Every family that fits any node has these two forms. Only workers have `stop-worker` and `cancel`. Only a
-server that is a cluster has `partition-server`.
+Every family that needs no special capability has a `-worker` and a `-server` variant. Only workers have `stop-worker`
+and `cancel`. Only a server that is a cluster has `partition-server`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class ServerParams(Params, frozen=True, omit_defaults=True):
     """Parameters of a fault on the server.
 
     Attributes:
-        params: of the family, if it has more than a target.
+        params: the underlying fault family's parameters, other than its target.
         target, nodes, otherwise: as in TargetParams, if the server is a cluster.
     """
 
@@ -54,14 +54,14 @@ class ServerParams(Params, frozen=True, omit_defaults=True):
 
 @runtime_checkable
 class Recovers(Protocol):
-    """Servers that need time after a fault until they serve again."""
+    """A group of servers whose recovery from a fault can be awaited."""
 
     async def recovered(self) -> None:
         """Wait until the servers serve again."""
 
 
 def on_role(family: Family, role: Role) -> Family:
-    """Return the form of a family that hits one node with this role."""
+    """Derive a fault family that targets only workers or only the server, such as `kill-worker` from `kill`."""
     if role is Role.WORKER:
         choose = lambda random, nodes: _point(random, family.plan_untargeted(random, nodes))  # noqa: E731
         return _of_workers(f"{family.name}-{role}", family.effects, partial(_OnWorker, family), choose)
@@ -84,12 +84,12 @@ def on_role(family: Family, role: Role) -> Family:
 
 
 def _describe_server(fault: FaultWindow) -> str:
-    """Return the parameters, and the nodes if the server has several."""
+    """Describe a server fault for reports. The target nodes are named only if the server is a cluster."""
     return sentences.listing(fault, where=None if "target" in fault.params else "")
 
 
 def _without_params(wording: Wording) -> Wording:
-    """Return the wording of a family for faults that have its parameters under `params`."""
+    """Adapt a family's report wording to faults whose parameters are nested under the key "params"."""
 
     def describe(fault: FaultWindow) -> str:
         params = {name: value for name, value in fault.params.items() if name not in ("params", "nodes")}
@@ -99,7 +99,7 @@ def _without_params(wording: Wording) -> Wording:
 
 
 class _UntilRecovered:
-    """A fault of a cluster that lasts until the cluster serves again."""
+    """Wraps a fault so that its heal also waits until the cluster serves requests again."""
 
     def __init__(self, fault: Fault, servers: Recovers) -> None:
         self._fault, self._servers = fault, servers
@@ -128,7 +128,10 @@ def _of_workers(
     build: Callable[[WorkerGroup[Worker], Point], Fault],
     choose: Callable[[Random, Sequence[str]], Point] = lambda random, nodes: _point(random, {}),
 ) -> Family:
-    """Return a worker fault family. It overlaps with no other, because a stopped worker cannot verify a link fault."""
+    """Build a fault family that targets a worker.
+
+    Its faults overlap with no others, because a stopped worker could not verify a network fault.
+    """
     return Family(
         name=name,
         summary="hits one worker, mostly inside a call",
@@ -152,12 +155,12 @@ def _describe(fault: FaultWindow) -> str:
 
 
 def _no_site(point: Point) -> dict[str, Any]:
-    """Return the parameters that record that a fault with the site RAREST hit no site."""
+    """Return {"site": ""} if the fault was to choose its site, so that the schedule records that none was hit."""
     return {"site": ""} if point.site == RAREST else {}
 
 
 class _OnWorker:
-    """A fault on the first worker that reaches the breakpoint. If none does in time, it hits the current holder."""
+    """A fault on the first worker to reach a breakpoint, or after a timeout on the holder of the lock or task."""
 
     def __init__(self, family: Family, workers: WorkerGroup[Worker], point: Point) -> None:
         self._family, self._workers, self._point = family, workers, point
@@ -167,7 +170,9 @@ class _OnWorker:
         self._is_lost: Callable[[], bool] = lambda: True
 
     async def inject(self) -> dict[str, Any]:
-        """Hit a worker.
+        """Wait for a worker to reach the breakpoint, and inject the fault into it.
+
+        On timeout, use any running worker.
 
         Raises:
             Definite: no worker has a process.
@@ -211,9 +216,9 @@ class _OnWorker:
 
 
 class _Stop:
-    """A worker that is asked to end, as in a deployment. A new one takes its place at the heal.
+    """A fault that shuts a worker down with SIGTERM, as a deployment does. The heal starts a replacement.
 
-    One that does not end is left running. If we killed it, the queue would be blamed for the job that it loses.
+    A worker that ignores the signal is not killed, because the queue would then be blamed for the lost job.
     """
 
     def __init__(self, workers: WorkerGroup[Worker], params: TargetParams) -> None:
@@ -243,7 +248,7 @@ class _Stop:
 
 
 class _Cancel:
-    """An async call whose task is cancelled while it waits for an answer."""
+    """A fault that cancels a worker's async call while the call awaits a response."""
 
     def __init__(self, workers: WorkerGroup[Worker], point: Point) -> None:
         self._workers, self._point = workers, point
@@ -270,7 +275,7 @@ class _Cancel:
         return _no_site(point) | self._caught
 
     async def verify(self) -> dict[str, Any]:
-        """Return the evidence: the call has reported that it waits, and it cannot go on before it is cancelled."""
+        """Return the location of the await at which the call was cancelled, as evidence."""
         return {"waited_at": self._caught["at"]}
 
     async def heal(self) -> dict[str, Any]:

@@ -34,12 +34,12 @@ _TARGETS: Final = {
 
 
 def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: str | None = None) -> str:
-    """Return whom a fault hit, and its other parameters: `of the leader: n2, trouble full`.
+    """Describe a fault's targets and parameters for reports: `of the leader: n2, trouble full`.
 
     Args:
         more: phrases that follow the parameters.
         but: parameters to leave out.
-        where: stands in place of the nodes.
+        where: text to show instead of the node names.
     """
     params = fault.params
     head = [_shape(params)] if "shape" in params else []
@@ -51,7 +51,7 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
 
 
 def measured(evidence: Any) -> str:
-    """Return what was measured: the states of the nodes if the evidence has them, or else all of it."""
+    """Format a fault's evidence for reports: only the process states if it has them, or else all of it."""
     has_states = isinstance(evidence, Mapping) and isinstance(evidence.get("states"), Mapping)
     return plain(evidence["states"] if has_states else evidence)
 
@@ -62,7 +62,7 @@ def joined(*phrases: str) -> str:
 
 
 def moment(params: Mapping[str, Any]) -> str:
-    """Return at which moment a fault came: `when n2 was seen as leader of term 7`."""
+    """Describe the event that triggered a fault: `when n2 was seen as leader of term 7`; "" if there was none."""
     seen = params.get("moment")
     if not isinstance(seen, Mapping):
         return ""

@@ -14,7 +14,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.nemesis.measure import PAUSE_S, log_sizes, restart_dead
 
 STABLE_S: Final = 0.5
-"""A replica may notice a broken connection only at its next query, so it is watched for this long after a heal."""
+"""How long a server must stay up after a heal. It may notice a broken connection, and exit, only at its next query."""
 STARTS_MAX: Final = 5
 
 
@@ -26,7 +26,8 @@ def addresses(cluster: Cluster) -> list[str]:
 async def revive(cluster: Cluster, names: Collection[str]) -> dict[str, Any]:
     """Restart dead servers until they stay up, at most STARTS_MAX times. Return evidence as `restart_dead` does.
 
-    A new server has not met the fault, so the size of its log ends the excuse for panics.
+    The evidence includes the log sizes of the restarted servers, so that their later panics are not excused by the
+    fault.
     """
     restarted: set[str] = set()
     for _ in range(STARTS_MAX):

@@ -1,7 +1,7 @@
 """Tracks the locations in a library's code at which a fault can hit a worker, and which of them were hit.
 
-A *site* is a method and a location between two of its requests, such as "claim at queue.py:15". As for the crash points
-of servers, only the running code shows its sites, and `points.stages` chooses among them.
+A *site* is a method and a location between two of its requests, such as "claim at queue.py:15". Sites are discovered at
+run time, like the failpoints of servers, and `points.stages` chooses among them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kingslayer.api.parts import Site
 from kingslayer.nemesis.points import RARE_VISITS_MAX, stages
 
 END: Final = "the end of the call"
-"""The location after a call has succeeded, but before its result is reported."""
+"""The name of the breakpoint location after a call has succeeded, but before its result is reported."""
 AWAIT: Final = "the await in "
 """The prefix of locations at which an async call is suspended. Other locations are just before a request."""
 BEFORE_HANDOVER: Final = ", just before a handover"
@@ -24,16 +24,16 @@ AFTER_HANDOVER: Final = ", just after a handover"
 MISSES_MAX: Final = 2
 """A site that was never hit is given up after this many unsuccessful waits."""
 STEADY_SHARE: Final = 0.25
-"""A site is in steady use if it has at least this many visits for each successful call of its method."""
+"""A site counts as frequent if at least this fraction of its method's successful calls pass it."""
 
 
 class Aim(NamedTuple):
     """The breakpoint condition of one call. By default the call never stops, and only reports its locations.
 
     Attributes:
-        request: before its request of this number. In an async call, each wait ends a request.
-        location: at this location.
-        but: at any location except these and END.
+        request: stop before sending the request with this number. In an async call, each await ends a request.
+        location: stop at this location.
+        but: stop at any location except these and END.
         waits: whether `but` selects among the awaits, instead of the locations before requests.
     """
 
@@ -50,12 +50,12 @@ class Aim(NamedTuple):
 
 
 def is_handover(location: str) -> bool:
-    """Return whether a call reaches a location only if it has to wait for another worker."""
+    """Return whether a location marks an await that coincides with another worker's release or submission."""
     return location.endswith((BEFORE_HANDOVER, AFTER_HANDOVER))
 
 
 def site_of(method: str, location: str) -> str:
-    """Return the name of a site."""
+    """Join a method and a code location into a site name, such as "claim at queue.py:15"."""
     return f"{method} at {location}"
 
 
@@ -66,7 +66,7 @@ def parts_of(site: str) -> tuple[str, str]:
 
 
 class Choice(NamedTuple):
-    """The sites that a fault waits for: first the rare ones, then a steady one.
+    """The code locations at which the next fault waits for a worker: first the rare ones, then a frequent one.
 
     Attributes:
         rare: the rare sites that are due. The fault waits for any site but `others`.
@@ -94,7 +94,10 @@ class Sites:
         self._successes[method] += has_succeeded
 
     def had_turn(self, action: str, site: str, is_hit: bool) -> None:
-        """Note that a fault has waited for a site. A miss counts too, because some code runs only once."""
+        """Record that a fault waited at a site, and whether a worker reached it.
+
+        Misses lower the site's priority too, because some code runs only once.
+        """
         self._turns[action][site] += 1
         if is_hit:
             self._hit.add(site)
@@ -102,12 +105,12 @@ class Sites:
             self._misses[site] += 1
 
     def is_steady(self, site: str) -> bool:
-        """Return whether calls pass a site all the time."""
+        """Return whether a site is visited often, in absolute terms or relative to its method's successful calls."""
         visits = self._visits[site]
         return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[parts_of(site)[0]])
 
     def choose(self, action: str, cancels: bool, salt: str) -> Choice:
-        """Return the sites for the next fault of a family."""
+        """Choose the sites at which the next fault of the family `action` waits, preferring the least-tested ones."""
         turns = self._turns[action]
         known = {
             name: Site(
@@ -121,7 +124,10 @@ class Sites:
         return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")
 
     def never_hit(self, cancels: Iterable[bool]) -> list[str]:
-        """Return the sites that such faults could have hit, and that none did, the rarest first."""
+        """Return the eligible sites that no fault has hit, the least-visited first.
+
+        `cancels` has True if the run cancels async calls, and False if it has other worker faults.
+        """
         usable = {name for each in cancels for name in self._usable(each)}
         return sorted(usable - self._hit, key=lambda name: (self._visits[name], name))
 

@@ -18,7 +18,7 @@ LEADER: Final = "leader"
 """In a schedule, stands for the node that leads when the fault is injected."""
 
 MOMENT: Final = "moment"
-"""In a schedule, stands for the node on which the fault's moment was seen."""
+"""A placeholder in schedules for the node on which the fault's trigger event occurred."""
 
 
 class Params(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,7 +62,7 @@ def check_target(target: Target, nodes: Sequence[str], otherwise: str) -> None:
 
 
 def sizes(count: int) -> dict[Target, int]:
-    """Return how many of `count` nodes each target hits, without the targets that would hit none."""
+    """Map each target, such as "majority", to its size in a cluster of `count` nodes. Empty targets are omitted."""
     every: dict[Target, int] = {
         "one": 1,
         "minority": (count - 1) // 2,
@@ -75,12 +75,12 @@ def sizes(count: int) -> dict[Target, int]:
 
 
 def pick(random: Random, nodes: Sequence[str]) -> tuple[Target, tuple[str, ...], str]:
-    """Choose a target and its nodes; return the fields of TargetParams."""
+    """Choose a random target, such as "minority", and return (target, nodes, fallback node) for TargetParams."""
     return pick_nodes(random, nodes, random.choice(list(sizes(len(nodes)))))
 
 
 def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> tuple[Target, tuple[str, ...], str]:
-    """Choose the nodes of a target; return the fields of TargetParams."""
+    """Choose random nodes for the given target, and return (target, nodes, fallback node) for TargetParams."""
     chosen = random.sample(list(nodes), sizes(len(nodes))[target])
     if target == LEADER:
         return target, (LEADER,), chosen[0]
@@ -102,7 +102,7 @@ def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[t
     """Replace "leader" by the name of a node.
 
     Args:
-        nodes: as planned.
+        nodes: the planned targets, which may include the placeholder "leader".
         leader: the current leader; None if it is unknown.
         otherwise: takes the place of an unknown leader.
 
@@ -116,7 +116,7 @@ def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[t
 
 
 def placed(params: Mapping[str, Any], node: str) -> dict[str, Any]:
-    """Return parameters in which "moment" is replaced by a node, in every list of nodes. Each node is listed once."""
+    """Return a fault's parameters with the placeholder "moment" replaced by `node`, where its trigger occurred."""
     return {
         name: list(dict.fromkeys(node if each == MOMENT else each for each in item))
         if isinstance(item, list | tuple) and MOMENT in item

@@ -31,13 +31,13 @@ REACH_MIN_S: Final = 0.25
 
 
 class Point(Params, frozen=True, omit_defaults=True):
-    """Where a fault hits a worker.
+    """The breakpoint inside a library call at which a fault hits a worker.
 
     Attributes:
         call: which calls have the breakpoint.
         request: the worker is hit before it sends its request of this number, from 2. 0 sets no breakpoint, and hits
             the present holder wherever it is.
-        params: of the family, if it has more than a target.
+        params: the underlying fault family's parameters, other than its target.
         site: is tried before `call` and `request`, such as "claim at queue.py:15"; or RAREST. A stored schedule has
             the site that was hit.
     """
@@ -55,7 +55,7 @@ class Point(Params, frozen=True, omit_defaults=True):
 
 
 class Worker(BasicNode, Protocol):
-    """A node with the role worker. After a signal, nothing else ends or replaces its process until `heal`."""
+    """A worker process as a fault target. Once a fault has signalled it, nothing restarts it until `heal`."""
 
     async def heal(self) -> None:
         """Heal the worker's fault, and restart its process if it is dead."""
@@ -70,14 +70,14 @@ class _Arrival(NamedTuple):
 
 @dataclass(slots=True)
 class Breakpoint:
-    """A point at which calls stop.
+    """An armed breakpoint, at which workers' library calls wait so that a fault can hit them.
 
     Attributes:
-        point: where, unless there is a site or `but`.
+        point: the kind of call and the request number to stop at, unless `site` or `but` is set.
         cancels: whether a call that is hit is to be cancelled. Only async calls have such a breakpoint.
-        site: calls stop there.
-        but: they stop at any site but these.
-        is_rare: whether few calls get there, so that workers should let something expire.
+        site: the only site to stop at.
+        but: if set, stop at any site except these.
+        is_rare: whether few calls reach the breakpoint. Workers then let leases expire, to exercise rare code paths.
         needs_winner: whether an async request stops only if it is likely to succeed.
     """
 
@@ -91,7 +91,7 @@ class Breakpoint:
     is_set: bool = True
 
     def aim(self, method: str, side: Side) -> Aim:
-        """Return where a call of a method stops."""
+        """Return this breakpoint's stop condition for a call of `method`."""
         if self.but is not None:
             return Aim(
                 but=tuple(location for own, location in map(parts_of, self.but) if own == method), waits=self.cancels
@@ -117,16 +117,16 @@ class WorkerGroup(Generic[W]):
     """The workers of a library or a job queue. Implements protocols.NodeGroup.
 
     Attributes:
-        holder: returns the worker that got something last.
+        holder: returns the worker that most recently got a lock, a task or the leadership.
         spared: returns the worker that a fault hits only if there is no other; None if there is none.
         relays: the link of each worker to the server; empty without a server.
-        reach_s: how long it may take until a worker gets something. 0 if their calls can have no breakpoints.
-        pause_s: how long a pause must last, so that the paused worker loses what it has.
+        reach_s: how long to wait for a worker to reach a breakpoint; 0 if breakpoints are not supported.
+        pause_s: the minimum length of a pause, so that the paused worker's lease expires.
         breakpoint: None while no fault waits for a worker.
-        sites: in the library's code.
-        loss_of: takes a worker that a fault has just cut off, and returns a test of whether others have what it had.
-        loss_s: how long a fault may go on for that after its planned end. 0 if nothing expires.
-        overlap_s: how long it then still goes on, so that a second holder would show.
+        sites: the visit and hit counts of locations in the library's code.
+        loss_of: given an isolated worker, returns a predicate for whether another worker has taken over its lease.
+        loss_s: how long a fault may be extended to wait for that takeover; 0 if nothing expires.
+        overlap_s: how long the fault continues after the takeover, so that two simultaneous holders can be observed.
     """
 
     holder: Callable[[], str | None]
@@ -147,7 +147,7 @@ class WorkerGroup(Generic[W]):
         return self.holder()
 
     async def restart(self, name: str) -> None:
-        """End the fault of a worker."""
+        """Heal a worker's fault, and restart its process if it is dead."""
         await self.nodes[name].heal()
 
     async def outlast(self, is_lost: Callable[[], bool]) -> None:
@@ -166,7 +166,10 @@ class WorkerGroup(Generic[W]):
     async def catch_at_site(
         self, point: Point, action: str, strike: Callable[[str], Awaitable[bool]], *, cancels: bool = False
     ) -> dict[str, Any]:
-        """Call `catch` at the point's site. For RAREST, try the rare sites first, and then a steady one."""
+        """Wait for a worker at the code location `point.site`, and apply `strike` to it. Return as `catch` does.
+
+        If the site is RAREST, wait at the rarely visited sites first, and then at a frequent one.
+        """
         stages: list[tuple[Breakpoint, tuple[str, ...]]]
         if point.site != RAREST:
             stop = Breakpoint(point, cancels, point.site, is_rare=not self.sites.is_steady(point.site))

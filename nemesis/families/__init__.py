@@ -1,4 +1,4 @@
-"""All families of faults. Each file in this folder defines one as `FAMILY`, and needs no other entry."""
+"""The registry of fault families. Each module in this package defines one as `FAMILY`, and is found automatically."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FAMILIES: dict[str, Family] = {
 
 
 def family(name: str) -> Family:
-    """Return the family with this name. It may name a role, as kill-worker does.
+    """Look up a fault family by name. A suffix may restrict it to a role, as in "kill-worker".
 
     Raises:
         UsageError: there is no such family.
@@ -42,7 +42,7 @@ def wording_of(kind: str) -> Wording:
 
 
 def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:
-    """Return the node parts that these families require, plus the optional parts that the backend has.
+    """Return the node instrumentation that these fault families need, plus optional parts that the backend has.
 
     Args:
         lacks: the parts that the backend lacks. By default only the necessary parts are returned.

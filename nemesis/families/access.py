@@ -24,11 +24,11 @@ NO_EFFECTS = PacketEffects()
 
 
 class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
-    """Parameters of links between clients and nodes. Either they are cut, or they have effects (see PacketEffects).
+    """Parameters of a network fault between clients and nodes, which drops all packets or applies PacketEffects.
 
     Attributes:
         target, nodes, otherwise: the nodes whose links are hit, as in TargetParams.
-        direction: of the packets that are hit.
+        direction: which packets are affected: those from clients, those to clients, or both.
         cut: whether no packet gets through.
     """
 
@@ -65,7 +65,7 @@ def choose(random: Random, nodes: Sequence[str]) -> AccessParams:
 
 
 class Access:
-    """Links of clients that are cut or shaped until the heal. Test packets between both ends measure it."""
+    """A fault that cuts or degrades the network between clients and nodes. Test packets verify it."""
 
     def __init__(self, cluster: Cluster, params: AccessParams) -> None:
         self._cluster = cluster

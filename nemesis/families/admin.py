@@ -1,7 +1,7 @@
-"""Administration: what operators do to a cluster in use, such as a compaction or a move of the leader.
+"""Admin: performs an administrative action on a cluster under load, such as a compaction or a leader transfer.
 
-An action that has the cluster to itself must succeed. One that shares it with other faults may fail, and is repeated
-until it succeeds or the fault ends.
+If no other fault may overlap it, the action must succeed. Otherwise it may fail, and is retried until it succeeds or
+the fault ends.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ Action = Literal["compact", "defragment", "snapshot", "move-leader", "alarm"]
 ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
 
 PATIENCE_S: Final = 30.0
-"""How long an action is tried. The cluster may still recover from the fault before."""
+"""How long to retry an admin action, because the cluster may still be recovering from the previous fault."""
 AGAIN_S: Final = 0.2
 ANSWER_S: Final = 1.0
-"""How long the injection of an action that may fail waits for the first answer."""
+"""How long `inject` waits for the first response, if the action overlaps other faults and so may fail."""
 
 
 class AdminParams(TargetParams, frozen=True, kw_only=True):
     """Parameters of an admin fault. The node performs the first of `actions` that the system supports.
 
     Attributes:
-        shares: what other faults may hold meanwhile. The action may then fail.
+        shares: the resources that other faults may disturb at the same time. If any are listed, the action may fail.
     """
 
     actions: tuple[Action, ...]
@@ -59,7 +59,10 @@ def choose(random: Random, nodes: Sequence[str]) -> AdminParams:
 
 
 class Admin:
-    """A fault that performs one administrative action. Only an alarm needs a heal."""
+    """A fault that performs one administrative action.
+
+    Only `alarm`, etcd's NOSPACE alarm, must be undone by the heal.
+    """
 
     def __init__(self, cluster: Cluster, params: AdminParams) -> None:
         assert isinstance(cluster.system, HasAdministration)
@@ -108,7 +111,7 @@ class Admin:
             ) from None
 
     async def _repeat(self, action: str) -> None:
-        """Ask for an action until it is confirmed, and keep the last answer as evidence."""
+        """Retry an admin action until the server confirms it, and keep the last response as evidence."""
         self._evidence = {"unconfirmed": "the node did not answer"}
         while True:
             try:

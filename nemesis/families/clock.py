@@ -29,10 +29,10 @@ WALK_STEPS: Final = 64
 LAST_LOOKS: Final = 10
 DEAD_LOOKS: Final = 1500
 DEAD_TRIES: Final = 3
-"""How many times the verification waits 30 s for a server, if another fault has killed all of them."""
+"""The number of attempts to verify a skew while other faults keep killing all target servers. Each waits up to 30 s."""
 DAY_S: Final = 86_400.0
 TOLERANCE_NS: Final = 2_000_000
-"""By how much a reading may differ from the plan, beyond its own error."""
+"""The allowed difference between measured and planned clock offset, in addition to the measurement error."""
 
 HINT = (
     "the node may lack permission to trace its server (CAP_SYS_PTRACE), "
@@ -51,9 +51,9 @@ class ClockParams(TargetParams, frozen=True, kw_only=True):
         shape: "offset" jumps once by `offset_ms`. "strobe" jumps by `offset_ms` and back in each `period_s`. "drift"
             gains `rate` seconds a second. "walk" takes each offset in `walk_ms` for `period_s`, again and again.
         offset_ms: how far the clock is ahead; negative if it is behind.
-        period_s: see shape.
-        rate: see shape. It is more than -1.
-        walk_ms: see shape.
+        period_s: the cycle length of "strobe", or the step length of "walk".
+        rate: the drift in seconds per second; must be greater than -1.
+        walk_ms: the successive offsets of "walk".
         clocks: "realtime" is the time of day. "monotonic" is what programs wait by; skewing it is dangerous.
     """
 
@@ -112,7 +112,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ClockParams:
 
 
 def _walk(random: Random, stride_ms: float) -> tuple[float, ...]:
-    """Return the offsets of a random walk whose first step is a whole stride."""
+    """Return the clock offsets of a Gaussian random walk that starts at `stride_ms`, with steps of about that size."""
     at, offsets = stride_ms, []
     for _ in range(WALK_STEPS):
         offsets.append(round(at, 3))
@@ -121,7 +121,7 @@ def _walk(random: Random, stride_ms: float) -> tuple[float, ...]:
 
 
 class HasNodes(Protocol):
-    """What a skew needs of a cluster."""
+    """The part of a cluster that the clock fault uses: its nodes."""
 
     @property
     def nodes(self) -> Mapping[str, Node]:
@@ -129,7 +129,7 @@ class HasNodes(Protocol):
 
 
 class Skew:
-    """Servers whose clocks are skewed until the heal, also after a restart."""
+    """A fault that skews the clocks of servers until the heal. The skew survives server restarts."""
 
     def __init__(self, cluster: HasNodes, params: ClockParams) -> None:
         self._cluster = cluster
@@ -231,7 +231,7 @@ class Skew:
         ]
 
     def _planned(self, clocks: ProcessClocks) -> bool:
-        """Return whether the node still applies the planned steps to a process."""
+        """Return whether the offsets that the node applies to a process's clocks are still the planned ones."""
         offsets = {offset_ns for _, offset_ns, _ in self._params.steps()}
         wanted = [clocks.readings[name].wanted_ns for name in self._params.clocks]
         return all(wanted) if self._params.shape == "drift" else offsets.issuperset(wanted)
@@ -258,7 +258,7 @@ def _offsets(seen: Mapping[str, Sequence[ProcessClocks]], which: str) -> dict[st
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Return what is done to which clocks: `strobe of one node: n1, -1.5 h, back and forth in 0.2 s`."""
+    """Describe a clock fault for reports: `strobe of one node: n1, -1.5 h, back and forth in 0.2 s`."""
     params = fault.params
     parts = [_offset(params["offset_ms"])] if params.get("offset_ms") else []
     if params.get("rate"):

@@ -43,7 +43,7 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
     """Parameters of a crash point.
 
     Attributes:
-        action: what happens after the hold. Where nodes have no disk of their own, "power" only kills.
+        action: what happens after the thread has been suspended. On nodes without their own disk, "power" only kills.
         after: whether a crash comes after the call. By default a fault that chooses its site also chooses this.
     """
 
@@ -56,14 +56,14 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
             raise ValueError(f"`after` works only with the actions {' and '.join(CRASHES)}")
 
     def sides(self) -> tuple[bool, ...]:
-        """Return the values of `after` that the fault may choose, the preferred one first."""
+        """Return the allowed crash positions, preferred first: True for after the system call, False for before it."""
         if self.after is not None or self.site or self.action not in CRASHES:
             return (bool(self.after),)
         return (True, False) if self.action == "kill" else (False, True)
 
 
 def choose(random: Random, nodes: Sequence[str]) -> CrashPointParams:
-    """Choose the servers, the action and the call."""
+    """Choose random target nodes, a failpoint action, and which occurrence of the system call triggers it."""
     target, action = pick(random, nodes), random.choice(ACTIONS)
     hold_ms = choose_hold_ms(random, action)
     nth = int(log_uniform(random, 1, 12, 2))

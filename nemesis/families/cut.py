@@ -15,11 +15,11 @@ from kingslayer.nemesis.targets import pick
 
 
 class CutParams(ConnectionParams, frozen=True):
-    """Parameters of a cut.
+    """Parameters of a fault that closes client connections in the middle of a message.
 
     Attributes:
-        direction: in which the bytes are counted.
-        after_bytes: how many each connection still carries.
+        direction: whether the bytes of requests or of answers are counted.
+        after_bytes: the number of bytes that each connection passes before it is closed.
     """
 
     direction: Direction = "answers"
@@ -30,7 +30,7 @@ class CutParams(ConnectionParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> CutParams:
-    """Choose the links, the direction and the number of bytes."""
+    """Choose random target nodes, a direction, and the number of bytes after which connections close."""
     return CutParams(*pick(random, nodes), random.choice(get_args(Direction)), round(log_uniform(random, 1, 2000, 3)))
 
 

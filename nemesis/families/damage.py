@@ -72,7 +72,7 @@ def choose(random: Random, nodes: Sequence[str]) -> DamageParams:
 
 
 class Damage:
-    """A node whose server was started with damaged files. The server must be running."""
+    """A fault that kills a running server, corrupts its files, and restarts it. The heal replaces the node."""
 
     def __init__(self, cluster: Cluster, params: DamageParams) -> None:
         self._cluster = cluster

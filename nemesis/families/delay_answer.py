@@ -1,4 +1,4 @@
-"""Delayed answers: a client may get a grant that has expired, or an answer for which it no longer waits."""
+"""Delayed answers: responses arrive late, possibly after a granted lease has expired or the client has timed out."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class DelayAnswerParams(ConnectionParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DelayAnswerParams:
-    """Choose the links and the delay."""
+    """Choose random target nodes, and a response delay between 50 ms and 5 s."""
     return DelayAnswerParams(*pick(random, nodes), log_uniform(random, 50, 5000, 2))
 
 

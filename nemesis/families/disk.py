@@ -44,7 +44,7 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
     Attributes:
         trouble: full, read-only (also for files that are open), or slow.
         hold_ms: how long each flush is delayed, 20 to 2000. For slow disks only.
-        during: an action of the family admin that is asked of the servers in trouble, if the system has it.
+        during: an admin action to request while the disk is faulty, if the system supports it; "work" requests none.
     """
 
     trouble: Trouble
@@ -61,7 +61,7 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
-    """Choose the nodes and the trouble."""
+    """Choose random target nodes, and whether their disks become full, read-only or slow."""
     target, hit, otherwise = pick(random, nodes)
     trouble = random.choice(TROUBLES)
     hold_ms = float(round(10 ** random.uniform(1.5, 2.9))) if trouble == "slow" else 0.0
@@ -69,7 +69,7 @@ def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
 
 
 class Disk:
-    """Disks that are full, read-only or slow until the heal. The servers must be running."""
+    """A fault that makes the disks of running servers full, read-only or slow until the heal."""
 
     def __init__(self, cluster: Cluster, params: DiskParams) -> None:
         self._cluster = cluster

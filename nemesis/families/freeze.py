@@ -32,12 +32,12 @@ class FreezeParams(Params, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> FreezeParams:
-    """Choose how many processes to stop. Their number is known only at the injection."""
+    """Choose whether to freeze one, half or all of the client processes, and the index of the first one."""
     return FreezeParams(random.choice(("one", "half", "all")), random.randrange(60))
 
 
 class Freeze:
-    """Client processes that are stopped until the heal."""
+    """A fault that suspends client processes with SIGSTOP until the heal."""
 
     def __init__(self, cluster: Cluster, params: FreezeParams) -> None:
         self._cluster = cluster

@@ -1,6 +1,6 @@
 """Function point: a thread of a Go server is held at a function's entry, and the server is then killed or resumed.
 
-A machine may do both to a correct server at any instruction.
+A correct server must tolerate both, because a real machine can deschedule a thread or crash at any instruction.
 """
 
 from __future__ import annotations
@@ -30,10 +30,12 @@ Action = Literal["kill", "delay"]
 
 
 class FunctionPointParams(PointParams, frozen=True, kw_only=True):
-    """Parameters of a point in a function. Without a site or a pattern, it is one of the server's own functions.
+    """Parameters of a failpoint at a Go function's entry.
+
+    By default, any function of the server's own code qualifies.
 
     Attributes:
-        action: what happens after the hold.
+        action: whether the server is killed or the thread resumes, after the thread has been suspended.
     """
 
     action: Action
@@ -50,7 +52,7 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
-    """Choose the servers and the action."""
+    """Choose random target nodes, and whether the failpoint kills the server or only delays a thread."""
     target, action = pick(random, nodes), random.choice(get_args(Action))
     hold_ms, nth = choose_hold_ms(random, action), int(log_uniform(random, 1, 100, 2))
     during = choose_during(random, {"work": 4, "compact": 1, "defragment": 1, "snapshot": 1})

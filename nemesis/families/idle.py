@@ -23,7 +23,7 @@ class IdleParams(Params, frozen=True):
 
 
 class Idle:
-    """Clients that begin no operation."""
+    """A pseudo-fault that keeps the clients from starting new operations."""
 
     def __init__(self, cluster: Cluster, params: IdleParams) -> None:
         self._traffic = cluster.traffic

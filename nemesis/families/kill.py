@@ -25,7 +25,7 @@ def choose(random: Random, nodes: Sequence[str]) -> KillParams:
 
 
 class Kill:
-    """Servers that are dead until the heal. The servers must be running."""
+    """A fault that kills running servers with SIGKILL, and restarts them at the heal."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: KillParams) -> None:
         self._group = group
@@ -44,7 +44,7 @@ class Kill:
         }
 
     async def heal(self) -> dict[str, Any]:
-        """Start the dead servers, also one that had died before the kill."""
+        """Restart all dead target servers, including any that had crashed before the fault."""
         return await restart_dead(self._group, self._hit)
 
 

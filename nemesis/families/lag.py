@@ -34,14 +34,14 @@ WORKS_AT_ONCE: Final = 3
 """The number of concurrent admin requests during the catch-up, so that one is almost always in progress."""
 WITHIN_S_MIN: Final = 3.0
 AFTERWARDS_S: Final = 0.3
-"""The clients of a server that has caught up get this time before the heal."""
+"""How long clients may use a server after it has caught up, before the heal restarts it."""
 
 
 class LagParams(CrashPointParams, frozen=True, kw_only=True):
     """Parameters of a lag fault. The activity named in `during` is repeated while the server catches up.
 
     Attributes:
-        behind_s: how long the server is paused at least. A system with the action fill-log does that meanwhile.
+        behind_s: the minimum length of the pause. If the system has the action "fill-log", it runs during the pause.
     """
 
     behind_s: float = 1.0
@@ -59,7 +59,7 @@ class LagParams(CrashPointParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> LagParams:
-    """Choose the server, the action and the call."""
+    """Choose a random node to pause, a failpoint action, and which system call of the catch-up triggers it."""
     target, action = pick_nodes(random, nodes, "one"), random.choice(ACTIONS)
     during = choose_during(random, {"work": 3, "compact": 1, "defragment": 1, "snapshot": 1})
     hold_ms, nth = choose_hold_ms(random, action), random.randint(1, 16)
@@ -67,7 +67,7 @@ def choose(random: Random, nodes: Sequence[str]) -> LagParams:
 
 
 class Lag(CrashPoint):
-    """A server that is hit while it catches up."""
+    """A fault that pauses a server until it lags, resumes it, and triggers a failpoint while it catches up."""
 
     def __init__(self, cluster: Cluster, params: LagParams) -> None:
         super().__init__(cluster, replace(params, within_s=max(params.within_s, WITHIN_S_MIN)))
@@ -93,7 +93,10 @@ class Lag(CrashPoint):
         return name not in self.hits or self.hits[name].action == "delay"
 
     async def _look(self) -> list[Stage]:
-        """Let the server fall behind, and meanwhile record the system calls of the other servers."""
+        """Pause the server until it lags, and return failpoint stages that aim at its catch-up.
+
+        The system calls that the other servers make during the pause count as routine, and not as part of a catch-up.
+        """
         params, loop = self._params, asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())

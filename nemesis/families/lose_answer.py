@@ -17,7 +17,7 @@ class LoseAnswerParams(LossParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> LoseAnswerParams:
-    """Choose the links, and when each connection loses an answer."""
+    """Choose random target nodes, and after how many messages each client connection loses a response."""
     return LoseAnswerParams(*choose_loss(random, nodes))
 
 

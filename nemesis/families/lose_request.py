@@ -17,7 +17,7 @@ class LoseRequestParams(LossParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> LoseRequestParams:
-    """Choose the links, and when each connection loses a request."""
+    """Choose random target nodes, and after how many messages each client connection loses a request."""
     return LoseRequestParams(*choose_loss(random, nodes))
 
 

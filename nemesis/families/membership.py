@@ -2,8 +2,8 @@
 
 Only one node leaves at a time, and only if two others stay. So a majority of the original cluster always stays.
 
-A change may share the links with another fault. That is sound, because a node's data are deleted only after the cluster
-has confirmed its removal. The change and its verification then wait for the other fault's heal, or fail.
+A change may overlap with a network fault. That is sound, because a node's data are deleted only after the cluster has
+confirmed its removal. The change and its verification then wait for the other fault's heal, or fail.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from kingslayer.nemesis.measure import LOGS, LOOKS_MAX, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
 
 SHARED_LOOKS_MAX: Final = 1500
-"""A member that another fault has cut off has 30 s to learn of a change."""
+"""The number of polls (30 s) for members to agree on a change while a network fault may overlap it."""
 
 
 class MembershipParams(TargetParams, frozen=True):
     """Parameters of a change of members: the node that leaves.
 
     Attributes:
-        shares: what other faults may hold during the change. No seed plans that.
+        shares: ["links"] allows network faults during the change. Random plans never set it.
     """
 
     shares: tuple[Literal["links"], ...] = ()
@@ -48,7 +48,7 @@ def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
 
 
 class Membership:
-    """A node that is not a member of the cluster until the heal."""
+    """A fault that removes a node from the cluster. The heal adds it again as a new member with an empty disk."""
 
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
         self._cluster = cluster

@@ -3,7 +3,7 @@
 The thread is held at the entry of a Go function. The node is cut off until another one leads, and the thread wakes
 when the node has heard of that. A scheduler and a network may do the same to any correct server.
 
-The servers show which functions to try: those that the leader runs again and again, and that its followers do not run.
+The candidate functions are found by tracing: the leader calls them repeatedly, and its followers do not.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ OUTSIDE_STANDARD_LIBRARY: Final = (
     r"^(?!(bufio|bytes|cmp|compress|container|context|crypto|encoding|errors|expvar|fmt|hash|io|iter|log|maps|math|mime"
     r"|net|os|path|reflect|regexp|slices|sort|strconv|strings|sync|text|time|unicode|unique|vendor|weak)[./])"
 )
-"""Dependencies count, because the consensus code is often a library."""
+"""Matches Go functions outside the standard library. That includes dependencies, such as a Raft library."""
 METHOD: Final = re.compile(r"(.*\.\(\*.+\))\.\w+")
 LOOK_S: Final = 0.15
 ELECTION_WAITS: Final = 2
-"""An election may take this many times `within_s`, because votes can split."""
+"""The timeout for electing a new leader, as a multiple of `within_s`. It allows for a split vote."""
 HOLD_MS: Final = 3_600_000
-"""The fault itself ends the hold."""
+"""How long the thread may stay suspended: effectively forever, because the fault resumes it explicitly."""
 
 
 class OversleepParams(TargetParams, frozen=True, kw_only=True):
@@ -50,8 +50,8 @@ class OversleepParams(TargetParams, frozen=True, kw_only=True):
     Attributes:
         site: the function. Without one, the fault chooses.
         pattern: a regular expression that is found in the name of each function that the fault may choose.
-        seed: of that choice.
-        within_s: how long the fault waits for each of its stages. By default from the start of its step to the stop.
+        seed: the random seed for choosing the function.
+        within_s: the timeout for each stage of the fault. It defaults to the fault's duration in the schedule.
     """
 
     site: str = ""
@@ -69,12 +69,12 @@ class OversleepParams(TargetParams, frozen=True, kw_only=True):
             raise ValueError(f"pattern {self.pattern!r} is not a valid regular expression: {error}") from None
 
     def watched(self) -> str:
-        """Return the pattern of the functions that the nodes are to watch."""
+        """Return the regular expression for the Go functions to trace."""
         return f"^{re.escape(self.site)}$" if self.site else self.pattern or OUTSIDE_STANDARD_LIBRARY
 
 
 def choose(random: Random, nodes: Sequence[str]) -> OversleepParams:
-    """Aim at the leader."""
+    """Return parameters that target the leader, with a random seed for choosing the function."""
     return OversleepParams(*pick_nodes(random, nodes, "leader"), seed=random.randrange(10**6))
 
 
@@ -104,7 +104,10 @@ def _receiver(function: str) -> str:
 
 
 class Oversleep:
-    """Holds a leader's thread through an election, all within `inject`. The heal only cleans up."""
+    """A fault that suspends one thread of the leader during an election.
+
+    `inject` does it all; `heal` only cleans up.
+    """
 
     def __init__(self, cluster: Cluster, params: OversleepParams) -> None:
         self._cluster, self._params, self._name = cluster, params, params.nodes[0]

@@ -15,7 +15,7 @@ from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, Packe
 
 
 class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
-    """Parameters of shaped links: the effects (see PacketEffects), and the links.
+    """Parameters of a packet fault between nodes: the PacketEffects, and the links to which they apply.
 
     Attributes:
         shape: the links that a partition of this shape would cut, see grudge.py; or all links.
@@ -36,14 +36,14 @@ class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PacketsParams:
-    """Choose the links and the effects."""
+    """Choose random packet effects, such as delay or loss, and the links between nodes that they affect."""
     values = choose_effects(random)
     shape: Shape | Literal["all"] = random.choice((*possible_shapes(len(nodes)), "all"))
     return PacketsParams(shape=shape, order=tuple(random.sample(list(nodes), len(nodes))), **values)
 
 
 class Packets:
-    """Links between nodes that are shaped until the heal. The servers may be dead: the nodes' agents do the work."""
+    """A fault that delays, drops or otherwise degrades packets between nodes. It also works if servers are down."""
 
     def __init__(self, cluster: Cluster, params: PacketsParams) -> None:
         self._cluster = cluster

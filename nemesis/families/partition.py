@@ -54,7 +54,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
 
 
 class Partition:
-    """Links that are cut until the heal. The servers may be dead or paused: the nodes' agents do the measuring."""
+    """A fault that partitions the network between nodes until the heal. It also works if servers are dead or paused."""
 
     def __init__(self, group: NodeGroup[LinkedNode], params: PartitionParams) -> None:
         self._group = group
@@ -82,7 +82,7 @@ class Partition:
         return await measure_links(self._group.nodes, self._cut, "the links are not cut as the partition had planned")
 
     async def heal(self) -> dict[str, Any]:
-        """Open every link of every node, and measure them all."""
+        """Remove the partition's firewall rules, and verify with test packets that all nodes reach each other."""
         nodes = self._group.nodes
         await every((node.links.cut([]) for node in nodes.values()), "heal of the partition")
         if self._params.heal == "quick":
@@ -94,7 +94,7 @@ class Partition:
 
 
 async def measure_links(nodes: Mapping[str, LinkedNode], cut: Grudge, what: str) -> dict[str, Any]:
-    """Send test packets on every directed link until all links are as they should be; return how many are open."""
+    """Send test packets until exactly the links in `cut` are blocked. Return the counts of open and blocked links."""
     names = {node.ip: name for name, node in nodes.items()}
 
     async def look() -> list[str]:
@@ -126,7 +126,7 @@ async def _all(actions: Iterable[Awaitable[T]]) -> list[T]:
 def _objections(
     receiver: str, heard: Set[str], dropped: Mapping[str, int], cut: Set[str], others: Set[str]
 ) -> list[str]:
-    """Compare what a node received with what it should have received.
+    """Return a message for each way in which a node's received test packets contradict the planned partition.
 
     Args:
         heard: the nodes whose test packets arrived.
@@ -145,7 +145,10 @@ def _objections(
 
 
 def _describe(fault: FaultWindow) -> str:
-    """Return the sides, as in `into halves: n1 n3 | n2 n4 n5`, or else who does not hear whom."""
+    """Describe a partition for reports: `into halves: n1 n3
+
+    n2 n4 n5`, or the blocked links if it has no sides.
+    """
     sides: dict[frozenset[str], list[str]] = {}
     for node, sources in sorted((unheard := fault.links("unheard")).items()):
         sides.setdefault(sources, []).append(node)

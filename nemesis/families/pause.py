@@ -25,7 +25,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PauseParams:
 
 
 class Pause:
-    """Servers that are stopped until the heal. The servers must be running."""
+    """A fault that suspends running servers with SIGSTOP until the heal."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: PauseParams) -> None:
         self._nodes = group.nodes
@@ -44,7 +44,7 @@ class Pause:
         }
 
     async def heal(self) -> dict[str, Any]:
-        """Let the servers go on. One that has died in the meantime stays dead."""
+        """Resume the servers with SIGCONT. A server that has died in the meantime is not restarted."""
         await signal_servers(self._nodes, self._hit, SIGCONT)
         return {
             "states": await wait_states(

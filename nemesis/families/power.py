@@ -27,7 +27,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PowerParams:
 
 
 class Power:
-    """Nodes without power until the heal. The servers must be running."""
+    """A fault that simulates a power failure: it kills running servers, and discards their unsynced writes."""
 
     def __init__(self, cluster: Cluster, params: PowerParams) -> None:
         self._cluster = cluster
@@ -35,7 +35,7 @@ class Power:
         self._cuts: dict[str, PowerCut] = {}
 
     async def inject(self) -> dict[str, Any]:
-        """Cut the power of all nodes at once."""
+        """Cut the power of all target nodes at once."""
         await require_running(self._cluster.nodes, self._hit)
         await self.cut()
         return {"nodes": list(self._hit)}

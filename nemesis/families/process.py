@@ -48,16 +48,16 @@ EFFECTS: Final[Mapping[Action, tuple[Effect, ...]]] = {
 }
 CHOSEN_SIGNALS: Final = ("SIGINT", "SIGHUP", "SIGQUIT")
 OWN_SIGNALS: Final = ("SIGSTOP", "SIGCONT", "SIGKILL", "SIGTRAP")
-"""Signals of the families pause and kill, and of the agent itself."""
+"""The signals that this fault must not send, because `pause`, `kill` and the node agent's tracer use them."""
 
 SLACK_BYTES: Final = 64 << 20
 """The allowed gap between a server's memory use and its limit. It may free memory after the limit is set."""
 
 STOP_LOOKS: Final = 1000
-"""A graceful stop may take 20 s: a master of Redis waits 10 s for its replicas."""
+"""The number of polls (20 s) to wait for a graceful shutdown. A Redis master waits 10 s for its replicas."""
 
 STOP_REQUESTS: Final = 5
-"""How often a server is asked to stop. Redis refuses while it writes its first file after a resync."""
+"""The maximum number of SIGTERMs to send. Redis refuses to stop while it writes its first file after a resync."""
 
 
 class ProcessParams(TargetParams, frozen=True, kw_only=True):
@@ -67,9 +67,9 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
         action: "stop" sends SIGTERM. "signal" sends another signal. "burst" and "slow" stop the server for `share` of
             each `period_s`; a burst is long enough to lose a leader. "restarts" kills and starts the server in each
             `period_s`. "memory" limits the server to the memory that it has.
-        signal: its name, such as SIGHUP.
-        period_s: see action.
-        share: see action. It is more than 0 and at most 0.95.
+        signal: the name of the signal to send, such as SIGHUP.
+        period_s: the cycle length of "burst", "slow" and "restarts".
+        share: the fraction of each cycle for which the server is stopped; above 0, and at most 0.95.
     """
 
     action: Action
@@ -99,7 +99,7 @@ class ProcessParams(TargetParams, frozen=True, kw_only=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
-    """Choose the servers and the action."""
+    """Choose random target nodes and a process action, with its signal or timing."""
     target, hit, otherwise = pick(random, nodes)
     action: Action = random.choice(ACTIONS)
     values: dict[str, Any] = {}
@@ -115,7 +115,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
 
 
 class Process:
-    """Servers that are hit by an action until the heal. The servers must be running."""
+    """A fault that stops, signals, throttles, crash-loops or memory-limits running servers until the heal."""
 
     def __init__(self, cluster: Cluster, params: ProcessParams) -> None:
         self._cluster = cluster
@@ -141,10 +141,11 @@ class Process:
         return {"nodes": list(self._hit), "effects": EFFECTS[params.action]} | sizes
 
     async def verify(self) -> dict[str, Any]:
-        """Measure the action's effect.
+        """Check that the action took effect, and return the evidence.
 
-        After "stop" the server is dead. A signal has been delivered. Of "burst", "slow" and "restarts" each server has
-        completed a round. A memory limit is read back. Whether the server dies of it, and when, is up to the server.
+        For "stop", the server must have exited. For "signal", the signal must be delivered. For "burst", "slow" and
+        "restarts", each server must complete one cycle. For "memory", the limit must be set, but the server need not
+        crash.
         """
         action = self._params.action
         if action == "stop":
@@ -229,14 +230,14 @@ class Process:
         return [f"{name} has not completed one yet" for name, count in (await self._counts()).items() if not count]
 
     async def _counts(self) -> dict[str, int]:
-        """Return how many rounds are complete, by node; empty for actions without rounds."""
+        """Return the number of completed throttling or restart cycles, by node; empty for other actions."""
         if self._params.share:
             counts = await asyncio.gather(*(self._nodes[name].cpu.stops() for name in self._hit))
             return dict(zip(self._hit, counts, strict=True))
         return dict(self._rounds)
 
     async def _crash_and_start(self, name: str) -> None:
-        """Kill a server and start it again in each period. A round is complete when it has been dead and runs again."""
+        """Kill and restart a server once per period until cancelled, and count the completed cycles."""
         node, half_s = self._nodes[name], self._params.period_s / 2
         while True:
             await node.signal(SIGKILL)

@@ -22,14 +22,14 @@ from kingslayer.platforms.signals import SIGCONT
 SHARE: Final = 0.4
 """The probability that a follow-up query triggers the pause. Below 1, late queries of a request are hit too."""
 PATIENCE_S: Final = 1.0
-"""If no request has a second query for this long, any query is caught."""
+"""How long to wait for a request that makes a second query, before any query may trigger the pause."""
 
 
 class QueryPauseParams(TargetParams, frozen=True):
-    """Parameters of a pause.
+    """Parameters of a fault that pauses a server between two queries to a shared service.
 
     Attributes:
-        least_s: the pause lasts at least this long, however late it begins. Times to live are at most 2 s.
+        least_s: the minimum length of the pause, however late it begins. The default outlasts a TTL of 2 s.
         within_s: how long to wait for a query. A schedule sets it to the length of the step.
     """
 
@@ -43,7 +43,7 @@ def choose(random: Random, nodes: Sequence[str]) -> QueryPauseParams:
 
 
 class QueryPause:
-    """Servers that are stopped until the heal, each from the moment at which it sends a query."""
+    """A fault that pauses each target server at the moment when it sends a query to a shared service."""
 
     def __init__(self, cluster: Cluster, params: QueryPauseParams) -> None:
         self._cluster, self._params, self._hit = cluster, params, params.nodes

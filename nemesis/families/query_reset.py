@@ -1,4 +1,4 @@
-"""Query reset: a service has carried out a query, such as a commit, and the node gets a TCP reset for an answer."""
+"""Query reset: a shared service executes a query, such as a commit, but the node gets a TCP reset, not the response."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from kingslayer.nemesis.targets import TargetParams, pick_nodes
 
 
 class QueryResetParams(TargetParams, frozen=True):
-    """Parameters of lost answers.
+    """Parameters of a fault that replaces responses from a shared service with TCP resets.
 
     Attributes:
-        share: of the answers that are lost. With a large one, a retry rarely gets through.
+        share: the fraction of responses that are lost. If it is high, retries rarely succeed.
         within_s: how long to wait for the first lost answer. A schedule sets it to the length of the step.
     """
 
@@ -31,7 +31,7 @@ class QueryResetParams(TargetParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:
-    """Choose one node or all."""
+    """Choose whether one random node or all nodes lose responses."""
     return QueryResetParams(*pick_nodes(random, nodes, random.choice(("one", "all"))))
 
 

@@ -11,14 +11,14 @@ from kingslayer.nemesis.targets import pick
 
 
 class ResetParams(ConnectionParams, frozen=True):
-    """Parameters of a reset: whose links it hits."""
+    """Parameters of a reset: the nodes or workers whose client connections are reset."""
 
     def trouble(self) -> Trouble:
         return Trouble("reset")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ResetParams:
-    """Choose the links."""
+    """Choose random nodes whose client connections are reset."""
     return ResetParams(*pick(random, nodes))
 
 

@@ -55,12 +55,12 @@ class RollingRestartParams(Params, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> RollingRestartParams:
-    """Choose the order of the nodes, and the gap."""
+    """Choose a random restart order, and the pause between two steps."""
     return RollingRestartParams(tuple(random.sample(list(nodes), len(nodes))), log_uniform(random, 0.2, 1, 2))
 
 
 class RollingRestart:
-    """A fault that restarts servers in turn, and leaves a minority with the old leader dead until the heal."""
+    """A fault that restarts servers in turn. A minority that includes the old leader stays down until the heal."""
 
     def __init__(self, cluster: Cluster, params: RollingRestartParams) -> None:
         self._cluster = cluster
@@ -116,7 +116,7 @@ class RollingRestart:
         )
 
     async def _let_serve(self, names: Sequence[str]) -> None:
-        """Wait until these nodes have served, and then for a gap."""
+        """Wait up to PATIENCE_S until these nodes are ready, and then let the clients work for `gap_s`."""
         waiting = list(names)
         with suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S):

@@ -17,7 +17,7 @@ from kingslayer.nemesis.targets import TargetParams, pick_nodes
 
 
 class ServiceCutParams(TargetParams, frozen=True):
-    """Parameters of a cut: the nodes that lose the services."""
+    """Parameters of a service cut: the nodes that are partitioned from the shared services."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ServiceCutParams:
@@ -26,7 +26,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ServiceCutParams:
 
 
 class ServiceCut:
-    """Links that are cut in both directions until the heal. Test packets measure all links."""
+    """A fault that partitions nodes from the shared services, such as a database. Test packets verify it."""
 
     def __init__(self, cluster: Cluster, params: ServiceCutParams) -> None:
         self._cluster, self._hit = cluster, params.nodes

@@ -1,4 +1,4 @@
-"""Service kill: SIGKILL ends the services that promise to survive it. The heal starts them again with their data."""
+"""Service kill: kills the shared services that are declared crash-safe. The heal restarts them on their data."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class ServiceKill:
         return {"states": await wait_states(self._cluster.services, self._hit, {"dead"}, what)}
 
     async def heal(self) -> dict[str, Any]:
-        """Start the services, and wait until they serve: the nodes are not to blame for a slow recovery."""
+        """Restart the services and wait until they are ready, so that their recovery is not blamed on the nodes."""
         cluster, loop = self._cluster, asyncio.get_running_loop()
         for name in self._hit:
             if await cluster.services[name].state() == "dead":

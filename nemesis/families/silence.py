@@ -11,14 +11,14 @@ from kingslayer.nemesis.targets import pick
 
 
 class SilenceParams(ConnectionParams, frozen=True):
-    """Parameters of a silence: whose links it hits."""
+    """Parameters of a silence: the nodes or workers whose client connections stall."""
 
     def trouble(self) -> Trouble:
         return Trouble("silence")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> SilenceParams:
-    """Choose the links."""
+    """Choose random nodes whose client connections stall."""
     return SilenceParams(*pick(random, nodes))
 
 

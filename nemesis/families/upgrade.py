@@ -23,7 +23,7 @@ from kingslayer.nemesis.targets import Params
 from kingslayer.platforms.signals import SIGKILL
 
 VERSION_LOOKS_MAX: Final = 3000
-"""About a minute: some servers tell their version only when they serve."""
+"""The number of polls (about a minute) for a restarted server's version. Some report it only once they are ready."""
 
 
 class UpgradeParams(Params, frozen=True):
@@ -48,13 +48,13 @@ class UpgradeParams(Params, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> UpgradeParams:
-    """Choose the order of the nodes, how the server ends, and the direction."""
+    """Choose a random node order, SIGKILL or a graceful stop, and whether to downgrade instead."""
     order = tuple(random.sample(list(nodes), len(nodes)))
     return UpgradeParams(order, random.choice(("kill", "stop")), back=random.random() < 0.2)
 
 
 class Upgrade:
-    """A server that is dead until the heal starts another version."""
+    """A fault that stops one server. The heal restarts it on the same data with the other version."""
 
     def __init__(self, cluster: Cluster, params: UpgradeParams) -> None:
         assert isinstance(cluster.system, HasUpgrades)

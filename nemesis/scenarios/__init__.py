@@ -1,6 +1,6 @@
 """Scenarios: system-independent fault schedules that each provoke one classic bug.
 
-Each TOML file in this folder is one, and needs no other entry. docs/scenarios.md describes the format.
+Each TOML file in this folder defines a scenario, and is found automatically. docs/scenarios.md describes the format.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ HINT: Final = "`kingslayer docs scenarios` shows the format"
 FILES: Final = {path.stem: path for path in sorted(Path(__file__).parent.glob(f"*{SUFFIX}"))}
 """The scenarios that come with kingslayer, by name."""
 NODES_FOR_FAILOVER: Final = 3
-"""A smaller cluster has no majority without its leader, so it need not elect another."""
+"""The smallest cluster that still has a majority, and so can elect a new leader, after losing its leader."""
 
 Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
@@ -59,7 +59,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
         return max(count - 1, NODES_FOR_FAILOVER + 1)
 
     def seeing(self) -> list[str]:
-        """Return all workloads that can detect the mistake, best first."""
+        """Return all workloads that can detect the bug that this scenario provokes, best first."""
         return list(dict.fromkeys((*self.workloads, *self.also)))
 
 
@@ -90,13 +90,16 @@ class Scenario(
         return self
 
     def aims_at_leader(self) -> bool:
-        """Return whether it matters which node leads. Replicas over a service are all alike."""
+        """Return whether the scenario must know the leader: it expects an election, or its faults target the leader.
+
+        Targets are ignored if the nodes keep their state in a shared service, because they are then interchangeable.
+        """
         named = [fault.params.get(key) for fault in self.faults for key in ("nodes", "order")]
         has_role = any(role in ("old-leader", "old-side") for each in named if isinstance(each, list) for role in each)
         return bool(self.facts.new_leaders) or (has_role and not self.facts.services)
 
     def families(self) -> list[str]:
-        """Return the families of its faults, each once."""
+        """Return the distinct fault families that the scenario uses."""
         mixed = [fault.kind for fault in self.mix.faults] if self.mix else []
         return list(dict.fromkeys([fault.kind for fault in self.faults] + mixed))
 
@@ -111,7 +114,7 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
     """Return the scenario that --nemesis names, by its name or by a user's file; None if it names none.
 
     Raises:
-        UsageError: it stands beside other names, or its file is wrong.
+        UsageError: the scenario is combined with other faults, or its file is invalid.
     """
     name = next((name for name in nemesis if name in FILES or _is_file_of_one(name)), None)
     if name is None:

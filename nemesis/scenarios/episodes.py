@@ -1,7 +1,7 @@
-"""Plans a scenario: turns its roles into ranks and its failovers into seconds, and repeats it. Pure functions.
+"""Turns a scenario into a schedule: resolves node roles, converts times to seconds, and repeats the episode.
 
-In a step of an episode, n1 is the node that led when the episode began, and the others follow in their usual order.
-The nemesis looks them up. So a stored schedule hits the same roles again, whichever node leads then.
+Node names in an episode are relative: n1 is the leader at the episode's start, and the other nodes follow in their
+usual order. The nemesis resolves them at run time, so a replay hits the same roles whichever node leads.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from kingslayer.options.config import Schedule, Step
 from kingslayer.options.limits import RUN_S_MAX
 
 LEAD_S: Final = 1.0
-"""The clients work for this long before the first episode."""
+"""The fault-free warm-up time before a scenario's first episode."""
 USUAL_FAILOVER_S: Final = 2.0
 """The default failover time, if it is neither measured nor declared."""
 
 
 def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
-    """Return the ranks that each role stands for.
+    """Map each role name that scenarios use, such as "old-leader", to its nodes. `nodes[0]` is the leader.
 
-    Each side is a minority, and has a majority together with the pivot. So a scenario that is written for three nodes
-    means the same on five. In a smaller cluster, a node has several roles.
+    "old-side" and "new-side" are minorities, each of which forms a majority with "pivot". A scenario written for three
+    nodes therefore also works on five. In smaller clusters, one node has several roles.
     """
     side = max(1, (len(nodes) - 1) // 2)
     return {
@@ -51,7 +51,7 @@ def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
 def plan_scenario(
     scenario: Scenario, name: str, nodes: Sequence[str], time_limit_s: float, failover_s: float, random: Random
 ) -> Schedule:
-    """Return as many episodes as fit into the time limit, but at least one. It may then end after the limit.
+    """Return a schedule that repeats the scenario as often as fits into the time limit, but at least once.
 
     Raises:
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.

@@ -18,7 +18,10 @@ Time = Annotated[float, msgspec.Meta(ge=0.01, le=1000)]
 
 
 class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A fault that a mix may draw. Its shortest and longest duration are in failovers, or in seconds."""
+    """One candidate fault of a [mix].
+
+    Its duration range is `lasts`, in multiples of the failover time, or `lasts_s`.
+    """
 
     kind: str
     weight: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
@@ -31,7 +34,7 @@ class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
             raise ValueError("give either `lasts` or `lasts_s`")
 
     def duration_s(self, failover_s: float, random: Random) -> float:
-        """Choose how long it lasts."""
+        """Draw a random duration for this fault, in seconds."""
         return random.uniform(*(self.lasts_s or [failovers * failover_s for failovers in self.lasts or ()]))
 
 

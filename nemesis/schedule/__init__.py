@@ -1,1 +1,1 @@
-"""Schedules: when which fault comes. Planned from the seed, read from a file, or replayed."""
+"""Fault schedules, which are generated from a seed, read from a file, or replayed from a stored run."""

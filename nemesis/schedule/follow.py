@@ -1,4 +1,4 @@
-"""The generator that follows a schedule: it gives the nemesis each wait, inject and heal when it is due."""
+"""The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from kingslayer.options.config import Schedule, Step
 
 NEVER_S: Final = math.inf
 SETTLE_S_MAX: Final = 5.0
-"""An episode waits at most this long for a settled cluster. A broken one may never settle."""
+"""The longest wait for the cluster to recover before the next episode starts anyway."""
 SETTLE_POLL_NS: Final = SECOND_NS // 20
 
 State = Literal["planned", "waiting", "came", "injecting", "active", "healing", "done"]
@@ -38,9 +38,9 @@ class Gates:
     """Lets a run delay faults until the cluster is ready for them. Faults are identified by their numbers.
 
     Attributes:
-        closed: these may not begin yet. The run removes them.
-        ahead: these have a gate, closed or open, and have not begun.
-        over: these are healed, or were not injected. The run adds those that it no longer needs.
+        closed: the faults that may not begin yet. The run releases a fault by removing it from this set.
+        ahead: the faults that were initially in `closed`, and have not begun.
+        over: the faults that are healed, were not injected, or were cancelled.
         delay_s: how much later than planned the faults now come.
     """
 
@@ -51,7 +51,10 @@ class Gates:
 
     @classmethod
     def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
-        """Return gates before the first fault and each episode; or before each fault, if the schedule says so."""
+        """Return Gates that hold back the schedule's first fault, and the first fault of each episode.
+
+        If `schedule.waits` is set, they hold back every fault that overlaps no earlier one.
+        """
         closed: set[int] = set()
         quiet_s, episode = 0.0, 0
         for step in sorted(schedule.steps, key=lambda step: step.start_s):
@@ -69,10 +72,10 @@ class Gates:
 
 @dataclass(frozen=True, slots=True)
 class follow(Generator):  # noqa: N801 - generators read as verbs where they are composed
-    """Gives out the calls of every fault in a schedule, each when it is due, to any free worker of the nemesis.
+    """A generator that emits the await, inject and heal calls of each scheduled fault when they are due.
 
     A call that takes longer than planned is not cut short. The heal waits for the end of the injection. A later fault
-    that holds the same thing waits for the heal. A fault needs no heal if its moment did not come, or if its
+    that needs the same resource waits for the heal. A fault needs no heal if its trigger event did not occur, or if its
     injection certainly did not happen.
 
     In episodes the order and the length of the faults matter. So a fault that begins late delays all later ones, and an
@@ -105,7 +108,7 @@ class _FaultProgress:
         self._heal_s = step.stop_s
 
     def due_s(self) -> float:
-        """Return when its next call is due; NEVER_S if it has none, or must wait for another event."""
+        """Return when this fault's next nemesis call is due; NEVER_S if it is finished or blocked."""
         if self.state == "planned":
             return self.step.start_s if all(fault.state == "done" for fault in self._after) else NEVER_S
         return {"came": 0.0, "active": self._heal_s}.get(self.state, NEVER_S)
@@ -116,7 +119,7 @@ class _FaultProgress:
         self._heal_s = self.step.stop_s
 
     def call(self, now_s: float) -> Call:
-        """Return the next call, which begins now."""
+        """Return this fault's next nemesis call (await, inject or heal), and advance its state."""
         step = self.step
         value: dict[str, Any] = {"kind": step.kind}
         if self.state == "active":

@@ -31,7 +31,7 @@ HINT: Final = "`kingslayer docs how-to-schedule` describes the format of schedul
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A table of the file."""
+    """The base class for the tables of a TOML schedule file. Unknown keys are rejected."""
 
 
 class _Phase(_Table, frozen=True):
@@ -45,7 +45,7 @@ class _Phase(_Table, frozen=True):
 
 
 class FaultTable(_Table, frozen=True, rename={"start": "from"}):
-    """A table [[fault]]."""
+    """A [[fault]] table of a schedule file: one fault, at a fixed time or triggered by an event."""
 
     kind: str
     lasts: float
@@ -68,7 +68,7 @@ class _Episode(_Table, frozen=True):
 
 
 class _File(_Table, frozen=True):
-    """The whole file."""
+    """The top-level structure of a TOML schedule file."""
 
     phase: list[_Phase] = []
     fault: list[FaultTable] = []
@@ -95,9 +95,9 @@ def read(
 
 
 def read_exact(path: Path, nodes: Sequence[str], time_limit_s: float, random: Random) -> Schedule:
-    """Read a file in place of a schedule.json. It has no phases, maybe no fault, and may outlast the time limit.
+    """Read a TOML file for `--schedule`. See `read` for arguments and errors.
 
-    It takes and raises what `read` does.
+    Unlike for `read`, the file must have no [[phase]] tables, may be empty, and may extend past the time limit.
     """
     tables = read_toml(path, _File, HINT)
     if tables.phase:
@@ -148,7 +148,7 @@ def fixed_steps(
 
 
 def checked_step(where: str, table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: Random) -> Step:
-    """Return the step of one table, or raise a UsageError that begins with `where`."""
+    """Convert a [[fault]] table to a validated Step. Error messages are prefixed with `where`."""
     try:
         step = _step(table, nodes, time_limit_s, random)
         check(step, nodes)
@@ -256,8 +256,8 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
 def _filled(kind: str, given: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
     """Complete the parameters of a fault.
 
-    If none are given, all are chosen. Otherwise only the nodes of a target and the order of a shape are. Random numbers
-    are drawn in any case, so that given parameters do not change the choices of other faults.
+    If the file gives no parameters, all are random. Otherwise only the target nodes and a partition's node order are
+    filled in. Random numbers are drawn in any case, so that given parameters do not change the choices of other faults.
     """
     each = family(kind)
     chosen = each.plan(random, nodes)

@@ -8,11 +8,11 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import Node
 
 LINE_BYTES_MAX: Final = 1 << 20
-"""Of a line that does not end, only this much is kept."""
+"""The maximum number of bytes that are buffered for an unterminated line."""
 
 
 class LogTail:
-    """Returns each line of a log once, from the offset `at` on."""
+    """Reads a node's log incrementally from byte offset `at`, like `tail -f`."""
 
     def __init__(self, node: Node, log: str, at: int = 0) -> None:
         self._node, self._log, self._at, self._half_line = node, log, at, b""

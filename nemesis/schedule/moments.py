@@ -38,7 +38,7 @@ UNSEEN: Final = "unseen"
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
 RECENT_S: Final = 1.0
-"""A node that serves has reported its status within this time."""
+"""A node counts as responsive if its last status is at most this old."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +69,10 @@ def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
 
 
 class MomentWatcher:
-    """Waits for moments, also for several at once.
+    """Lets faults wait for cluster events, such as an election or a matching log line.
 
     Args:
-        logs: the paths of their logs.
+        logs: the paths of the log files on each node.
     """
 
     def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str]) -> None:
@@ -101,13 +101,16 @@ class MomentWatcher:
                 found.set_result(Moment(node, said, asyncio.get_running_loop().time()))
 
     def elected(self, node: str) -> None:
-        """Wake the faults that wait for a new leader, when a node without a status is guessed to lead."""
+        """Wake the faults that wait for a new leader, because logs or responses suggest that `node` now leads."""
         for found, moment in self._waiting.items():
             if moment == BECAME_LEADER and not found.done():
                 found.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
     def is_settled(self) -> bool:
-        """Return whether every node that has ever answered still does, and one leads if any ever did."""
+        """Return whether the cluster has recovered: all nodes respond to status polls, and one is the leader.
+
+        Nodes that have never responded are ignored. No leader is required if the cluster has never reported one.
+        """
         since_s = asyncio.get_running_loop().time() - RECENT_S
         leads = any(each.role == "leader" for each in self._last.values())
         return all(each >= since_s for each in self._heard_s.values()) and leads == self._has_led

@@ -41,10 +41,10 @@ class Phase:
     """A part of a run with one mix of faults.
 
     Attributes:
-        start_s: its begin, from the start of the clients.
+        start_s: the start of the phase, relative to the start of the clients.
         stop_s: its end. Every fault is healed by then.
         interval_s: the mean time from one fault to the next.
-        weights: how often each family is in the bag, by name. Without any, the phase has no faults.
+        weights: the relative frequency of each fault family. If it is empty, the phase has no faults.
         overlap: how many faults may be active at once.
     """
 
@@ -79,11 +79,11 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
 
 
 def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: float, end_s: float) -> list[Step]:
-    """Return the steps of as many episodes as end by `end_s`, but of at least one.
+    """Repeat an episode of faults as often as fits before `end_s`, but at least once, and return all steps.
 
     Args:
         episode: returns the faults of the next episode, with times from its start.
-        start_s: of the first episode.
+        start_s: the start time of the first episode.
         rest_s: the time from the last heal of an episode to the start of the next one.
         end_s: the latest end of an episode.
 
@@ -128,7 +128,7 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class _Dealt:
-    """A fault that begins in `slot`, and ends after the fraction `end` of the slot `last`."""
+    """A planned fault that begins in time slot `slot`, and ends at the fraction `end` of time slot `last`."""
 
     slot: int
     last: int
@@ -139,7 +139,7 @@ class _Dealt:
 
 @dataclass(frozen=True, slots=True)
 class _Planner:
-    """Plans one phase."""
+    """Generates the random faults of one phase of a schedule."""
 
     phase: Phase
     held: _Held
@@ -192,7 +192,7 @@ class _Planner:
         return dealt
 
     def _lasting(self, dealt: list[_Dealt], first_s: float, slot_s: float) -> list[_Dealt]:
-        """Extend faults into later slots."""
+        """Randomly prolong faults into later time slots, as far as the overlap limit and resource conflicts allow."""
         recent: list[_Dealt] = []  # the earlier faults that last beyond the present one's slot
         by_slot = {each.slot: each for each in dealt}
         for at, each in enumerate(dealt):

@@ -31,25 +31,28 @@ GROUPS: Final[Mapping[str, Collection[str]]] = {
     "common": ("partition", "pause", "kill"),
     CONNECTIONS: tuple(name for name, each in FAMILIES.items() if each.needs_relays),
 }
-"""Names that stand for several families in --nemesis. But for CONNECTIONS, they leave out what a run cannot have."""
+"""The group names that `--nemesis` accepts, with their families. All but CONNECTIONS skip unsupported families."""
 AT_POINTS: Final = tuple(name for name, each in FAMILIES.items() if issubclass(each.params, PointParams))
 
 
 Aim = Callable[[Step, int], Step]
-"""Adapts a planned fault to a subject. Its second argument counts the earlier faults of the same family."""
+"""A callback that adjusts a planned fault, given the number of earlier faults of the same family."""
 
 
 class Style(NamedTuple):
-    """How the faults of a subject are planned. The defaults are those of a cluster.
+    """Options for planning faults, which differ between clusters, libraries and programs.
+
+    The defaults suit clusters.
 
     Attributes:
         nodes: the names that faults can hit; by default n1, n2, …
-        families: those that a stored schedule may have. Its faults then wait for no moments. None allows all.
-        stream: names the random numbers, with {} for the seed. A change would give stored seeds other faults.
+        families: the families that a loaded schedule may use; event triggers are then forbidden. None allows
+            everything.
+        stream: the template of the random generator's seed, with {} for the run's seed. Changing it changes all plans.
         lasts_s: each fault lasts at least this long if there is room.
         overhang_s: if given, one more fault begins in the last quiet time, and ends this long after the time limit.
-        turns: how often each family must come. Faults that find no room within the time limit follow it.
-        aim: returns the Aim of one plan, which takes its random choices from the argument.
+        turns: the minimum number of faults of each family. Those that do not fit are placed after the time limit.
+        aim: takes the plan's random generator, and returns the callback that adjusts each fault.
     """
 
     nodes: Sequence[str] = ()
@@ -178,7 +181,7 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
 
 
 def _dealt(config: RunConfig, families: Sequence[str], nodes: Sequence[str], style: Style, random: Random) -> Schedule:
-    """Return a plan in which the families take turns."""
+    """Return a random schedule that cycles through the given fault families."""
     limit_s, interval_s, aim = config.time_limit_s, config.interval_s, style.aim(random)
     steps: list[Step] = []
     seen = Counter[str]()
