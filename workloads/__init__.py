@@ -1,5 +1,4 @@
-"""The workloads: which operations clients do, and which checkers judge them. One file each, and its name in this
-list."""
+"""The registry of workloads. Each workload defines the clients' operations, and the checkers for their history."""
 
 from __future__ import annotations
 
@@ -47,7 +46,7 @@ BUILT_ON_CAS: Final = frozenset(("set", "append"))
 """The workloads that create and change their values by compare-and-set alone."""
 
 EXPIRING: Final = frozenset(("lock", "election", "leases", "tasks"))
-"""The facets that grant something for a limited time."""
+"""The facets that grant leases with a TTL: locks, leaderships, plain leases and task claims."""
 
 
 def interval_s(name: str) -> float:
@@ -79,7 +78,7 @@ def find(name: str) -> WorkloadFactory:
 
 
 def make(name: str, options: Mapping[str, Any], features: Features | None = None) -> Workload:
-    """Return a new workload for a facet with these features.
+    """Create the named workload, restricted to the optional `features` that the system supports.
 
     Raises:
         UsageError: there is no such workload, or an option is wrong.

@@ -63,7 +63,7 @@ class ListClient(FacetClient):
 
 
 class AppendWorkload(RegisterWorkload):
-    """Half of the operations append the elements 1, 2, …, and half read the list."""
+    """The list-append workload: half of the operations append a unique integer to a list, and half read the list."""
 
     name = model = keys = "append"
     summary = "clients append unique elements to lists and read them; each list must be linearizable"
@@ -72,7 +72,7 @@ class AppendWorkload(RegisterWorkload):
     append = "append"
 
     def client(self, facet: Register) -> Client:
-        """Return a client of one register facet."""
+        """Wrap a register facet in a client that reads and appends to lists."""
         return ListClient(facet, self.append)
 
     def on_key(self, key: str) -> Generator:

@@ -1,4 +1,4 @@
-"""How to store a canary through each facet, and how to read it back. A canary is state that no client touches."""
+"""Canaries: values or locks that are stored before a fault and left alone, to detect whether the fault loses them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RIVAL_S: Final = 1.0
 
 
 class Canary(NamedTuple):
-    """One kind of canary. Both functions take an open facet, a key and a time to live.
+    """How to store and check one kind of canary. `store` and `is_there` take an open client, a key and a TTL.
 
     Attributes:
         what: its name in messages.
@@ -79,7 +79,7 @@ async def _await_lock(facet: Lock, key: str, ttl_s: float) -> float:
 
 
 async def _campaign_anew(facet: Election, key: str, ttl_s: float) -> float:
-    """Campaign under a new name: a service may elect its present leader again."""
+    """Campaign under a unique candidate name, so that the service cannot simply re-elect the current leader."""
     await facet.campaign(key, f"{key}-{int(asyncio.get_running_loop().time() * 1e6)}", ttl_s)
     return ttl_s
 
@@ -97,7 +97,7 @@ def fitted(canary: Canary, features: Features) -> Canary:
 
 
 def of_bare_leases() -> Canary:
-    """Return the canary of leases without keys. Reading it back renews it."""
+    """Return a canary for a lease service without attached keys. It is checked by renewing the lease."""
     ids: dict[str, Any] = {}
 
     async def store(facet: Leases, key: str, ttl_s: float) -> float:

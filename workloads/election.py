@@ -32,7 +32,10 @@ STUCK_TTLS: Final = 5.0
 
 QUICK_TRIES: Final = 3
 PAUSE_MIN_S: Final = 3.0
-"""The minimum pause after QUICK_TRIES failed final campaigns, because a service may round a short TTL up."""
+"""The minimum retry pause in the final phase after QUICK_TRIES lost campaigns.
+
+It outlasts a TTL that was rounded up.
+"""
 
 OBSERVERS: Final = 0.5
 """The probability that a process observes an election instead of campaigning."""
@@ -50,7 +53,7 @@ LEADERS: Final = FacetRule("the id of a leader is the candidate that was given t
 
 
 class ElectionClient(HoldingClient):
-    """Does the operations campaign, renew, resign, leader, watch, freeze and write."""
+    """The client of the election workload: performs campaign, renew, resign, leader, watch, freeze and write."""
 
     _facet: Election
 
@@ -103,7 +106,7 @@ class ElectionClient(HoldingClient):
 
 
 class ElectionWorkload(HoldingWorkload):
-    """Each process repeatedly picks an election, and either observes it or campaigns in it.
+    """The election workload: each client repeatedly picks an election, and either observes it or campaigns in it.
 
     Args:
         options: ttl_s, the time to live of a leadership in seconds.
@@ -124,11 +127,14 @@ class ElectionWorkload(HoldingWorkload):
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
 
     def client(self, facet: Election) -> Client:
-        """Return a client of one election facet."""
+        """Wrap an election facet in this workload's client."""
         return self._tracked(ElectionClient(facet, self.guarded, self.features))
 
     def final(self) -> Generator:
-        """Win every election once more, then ask who leads. Pauses let interrupted campaigns expire."""
+        """Return the final operations: win each election once more, and then query its leader.
+
+        Retries pause, so that leaderships from interrupted campaigns can expire.
+        """
         campaign, pause_s = limit(1, calls(lambda _: self._campaign())), 1.5 * self._pace_s
         quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
         tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
@@ -136,12 +142,12 @@ class ElectionWorkload(HoldingWorkload):
         return on_keys(lambda: self._final_keys(self._keys, has_one=len(self._keys) == 1), 1, lambda _: plan)
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the elections, and that somebody can win each of them in the end."""
+        """Return the checkers for election safety, and for liveness: each election can be won after the last heal."""
         bound_s = max(STUCK_S, STUCK_TTLS * self._pace_s)
         return (LEADERS, Elections(self.features), Liveness(self._supported("campaign", "leader"), bound_s))
 
     def process(self, random: Random) -> Script:
-        """Yield the operations of one process."""
+        """Yield one client's operations forever: observe an election, or campaign and act as its leader."""
         while True:
             key = self._lasting.choose(random, self._keys)
             if random.random() < OBSERVERS:
@@ -154,7 +160,7 @@ class ElectionWorkload(HoldingWorkload):
         return Call("campaign", key, {"id": f"c{next(self._numbers)}", "ttl_s": self.ttl_s})
 
     def _observe(self, random: Random, key: str) -> Script:
-        """Ask a few times who leads, and watch for a while."""
+        """Yield a few leader queries for an election, followed by a short watch."""
         for _ in range(random.randint(1, 6) if "leader" in self.features else 0):
             yield Call("leader", key)
             yield random.uniform(0, 0.1) * self._pace_s

@@ -37,7 +37,9 @@ _ENDS: Final = ("release", "resign")
 
 
 class Guarded:
-    """The protected resources of one run, two for each key: one takes every write, the other refuses stale tokens.
+    """Simulates the resources that locks protect.
+
+    Each key has two: one unfenced, and one that checks fencing tokens.
 
     All clients share this object, so writes are totally ordered, whatever the network does.
     """
@@ -47,7 +49,7 @@ class Guarded:
         self._greatest: dict[Any, int] = {}
 
     def write(self, key: Any, token: int | None) -> dict[str, Any]:
-        """Write to both resources of a key, at one instant.
+        """Atomically write to a key's unfenced resource and to its fenced one.
 
         Args:
             key: the lock or the election.
@@ -95,7 +97,7 @@ class HoldingClient(FacetClient, ABC):
         self.holds: dict[str, Hold] = {}
 
     def note(self, key: str, hold: Hold) -> dict[str, Any]:
-        """Remember a new hold, and return its value for the history."""
+        """Remember a newly granted lock or leadership, and return the value to record in the history."""
         self.holds[key] = hold
         if not self._features.expires:
             hold.until_s = math.inf
@@ -113,10 +115,10 @@ class HoldingClient(FacetClient, ABC):
 
     @abstractmethod
     async def ask(self, call: Call, hold: Hold) -> bool:
-        """Renew, release or query a hold, and return whether the service says that it was valid."""
+        """Renew, release or query a lock or leadership, and return whether the service still considered it held."""
 
     async def invoke(self, call: Call) -> Any:
-        """Perform a call on an existing hold, and return the hold's identity with the result."""
+        """Perform an operation on a lock or leadership that this client was granted, and return its history value."""
         if call.f == DISCONNECT:
             self.holds.clear()
             return await self.reconnect()
@@ -142,7 +144,10 @@ class HoldingClient(FacetClient, ABC):
         return hold.identity | {"held": held}
 
     async def _write(self, key: str, hold: Hold) -> dict[str, Any]:
-        """Write if the client believes that it holds the key. After a freeze, it does not look at its clock again."""
+        """Write to the protected resource, unless the lease has expired by the client's clock.
+
+        The first write after a freeze skips that check, like a program that was paused between check and write.
+        """
         if not hold.frozen:
             _require_unexpired(hold)
         hold.frozen = False
@@ -193,9 +198,9 @@ class HoldingWorkload(ABC):
         return [f for f in operations if self.features.has_method(self.facets[0], f)]
 
     def _final_keys(self, keys: Sequence[str], *, has_one: bool) -> Sequence[str]:
-        """Return the keys that must be acquirable at the end.
+        """Return the keys that must be acquirable in the final phase.
 
-        A single-lock service has none once its lock is orphaned.
+        The result is empty if the service has only one lock (`has_one`), and a lost client may hold it forever.
         """
         free = self._lasting.free(keys)
         return [] if has_one and free != keys else free
@@ -221,7 +226,10 @@ class HoldingWorkload(ABC):
         """Yield the operations of one process."""
 
     def use(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Yield a holder's operations: it releases early, renews, overstays, freezes or abandons the hold."""
+        """Yield the operations of a client that holds `key`, following one randomly chosen behaviour.
+
+        The client releases early, renews, outstays the TTL, freezes, or abandons the lease.
+        """
         renewing = self._renewing if self._supported(self.renewal) else self._briefly
         ways = (self._briefly,) * 4 + (renewing, self._too_long, self._abandoning) + (self._freezing,) * 2
         if self._is_long_lived:
@@ -237,7 +245,7 @@ class HoldingWorkload(ABC):
         yield from self._release(key)
 
     def _renewing(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Keep the hold for longer than its TTL, by renewing it in time."""
+        """Yield renewals and writes that keep a lease beyond its original TTL, and then release it."""
         for _ in range(random.randint(3, 8)):
             yield random.uniform(0.2, 0.6) * ttl_s
             if (yield Call(self.renewal, key)) != "ok" or (yield Call("write", key)) != "ok":
@@ -245,7 +253,7 @@ class HoldingWorkload(ABC):
         yield from self._release(key)
 
     def _too_long(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Idle until around expiry, then query, renew and release the hold in random order."""
+        """Stay idle until about the lease's expiry, and then query, renew and release it in random order."""
         yield Call("write", key)
         yield random.uniform(0.7, 2) * ttl_s
         operations = self._supported(*self.questions, self.renewal, self.end)
@@ -265,7 +273,7 @@ class HoldingWorkload(ABC):
         yield from self._release(key)
 
     def _abandoning(self, random: Random, key: str, ttl_s: float) -> Script:
-        """Write once, and never release the hold."""
+        """Write once, and then abandon the lease without releasing it."""
         yield Call("write", key)
 
     def _release(self, key: str) -> Script:

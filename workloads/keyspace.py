@@ -24,7 +24,7 @@ from kingslayer.workloads.workload import STUCK_S, FacetClient
 TXN: Final = "txn"
 KEYS: Final = [f"k{number}" for number in range(8)]
 MORTAL: Final = [f"m{number}" for number in range(3)]
-"""Keys that are always put with a time to live. Such a key can vanish at any time, so a reader learns less from it."""
+"""The keys that are always written with a TTL. They may expire at any time, so reads of them prove less."""
 TTL_S: Final = 2.0
 ALL: Final = Range("a", "z")
 OLD_READS: Final = ("no", "alone", "in-writes")
@@ -40,7 +40,9 @@ class Revisions(Keyspace, Protocol):
     """Facet "revisions": a key space that keeps its past until it is compacted."""
 
     async def commit_with(self, parts: Sequence[Part], old: Sequence[OldRange]) -> tuple[Committed, Sequence[OldRange]]:
-        """Commit a transaction that also reads at old revisions. Return these reads with their entries, too.
+        """Commit a transaction that also reads at old revisions.
+
+        Return (commit result, `old` with the entries read).
 
         Raises:
             Definite: nothing was done, for example because a revision is compacted or does not exist yet.
@@ -57,7 +59,7 @@ class _Known:
 
 
 class KeyspaceClient(FacetClient):
-    """Does the operations txn and compact. It compares keys with the revisions that it has seen last."""
+    """The client of the keyspace workload. Conditional writes expect the revision at which it last saw each key."""
 
     _facet: Revisions  # a Keyspace will do without the option old_reads
 
@@ -93,7 +95,7 @@ class KeyspaceClient(FacetClient):
 
 
 class KeyspaceWorkload:
-    """A mix of range reads, puts, deletes and conditional writes.
+    """The keyspace workload: a mix of range reads, puts, deletes and conditional writes.
 
     Args:
         options: old_reads: "alone" adds compactions, and transactions that only read, at old revisions. "in-writes"
@@ -121,11 +123,11 @@ class KeyspaceWorkload:
         return calls(self._transaction if self._old_reads == "no" else self._with_past)
 
     def final(self) -> Generator:
-        """Read all keys."""
+        """Return the final operation: a read of all keys, retried until it succeeds."""
         return retry(_call(ALL))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the answers, and that transactions succeed in the end."""
+        """Return the checkers for transaction results, and for liveness after the last heal."""
         return (checker_for(self.name), Liveness((TXN,), STUCK_S))
 
     def _with_past(self, random: Random) -> Call:

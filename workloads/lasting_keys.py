@@ -18,14 +18,17 @@ ORPHAN_SHARE: Final = 0.1
 
 
 class LastingKeys:
-    """Replaces orphaned keys: l0 by l0-1, and so on. A key is orphaned if it may be held and nobody can release it."""
+    """Replaces orphaned lock keys with fresh ones: "l0" becomes "l0-1", then "l0-2".
+
+    A key is orphaned if it may still be held, but no client can release it.
+    """
 
     def __init__(self) -> None:
         self._generations = Counter[str]()
         self.holders = Counter[str]()
 
     def choose(self, random: Random, keys: Sequence[str]) -> str:
-        """Pick a random key, and return its current name or, occasionally, its previous one."""
+        """Pick a random key, and return its current replacement or, occasionally, its last orphaned name."""
         key = random.choice(keys)
         generation = self._generations[key]
         return _name(key, generation - 1 if generation and random.random() < ORPHAN_SHARE else generation)

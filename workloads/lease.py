@@ -29,7 +29,7 @@ from kingslayer.workloads.workload import STUCK_S, FacetClient, Traits, features
 
 TTL_S: Final = 2.0
 LATE_S: Final = 4.0
-"""A key that still exists this long after the end of its lease is late. A new leader may prolong leases a little."""
+"""The grace period for deleting a key after its lease expires. It allows for a new leader that extends leases."""
 
 VALID: Final = 8
 """How many leases the clients renew at the same time."""
@@ -46,9 +46,9 @@ PAUSE_S: Final = 0.15
 
 
 def _new_leases(history: History) -> Iterator[Answer]:
-    """Yield whether each grant has a new id. A client's first grant counts only if its id is a duplicate.
+    """Yield whether each granted lease has a unique id, to detect services that reuse one lease per client.
 
-    Some services give each client one lease, and return it again and again.
+    A client's first grant cannot show such reuse, so it is skipped unless its id is a duplicate.
     """
     ids: set[Any] = set()
     clients: set[int | str] = set()
@@ -66,7 +66,7 @@ NEW_LEASES: Final = FacetRule("each lease has an id of its own", _new_leases)
 
 
 class LeaseClient(FacetClient):
-    """Does the operations grant, attach, keep_alive, revoke and read. The workload gives each lease a name.
+    """The client of the lease workload: performs grant, attach, keep_alive, revoke and read on named leases.
 
     Args:
         ids: the service's ids of all clients' leases, by name.
@@ -129,7 +129,7 @@ class LeaseWorkload:
         self._ended: deque[str] = deque(maxlen=ENDED)
 
     def client(self, facet: Leases) -> Client:
-        """Return a client of one leases facet."""
+        """Wrap a leases facet in this workload's client."""
         return LeaseClient(facet, self._ids)
 
     def generator(self) -> Generator:
@@ -137,11 +137,11 @@ class LeaseWorkload:
         return script(self._process)
 
     def final(self) -> Generator:
-        """Return one successful read of the key of every recent lease."""
+        """Return the final operations: check each recent lease, and retry until the check gets an answer."""
         return on_keys(lambda: [*self._valid, *self._ended], 1, lambda _: retry(Call(self._look)))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the leases by their keys, and that the keys can be read in the end."""
+        """Return the checkers that keys live exactly as long as their leases, and are readable after the last heal."""
         return (NEW_LEASES, LeasedKeys(late_s=LATE_S, features=self._features), Liveness((self._look,), STUCK_S))
 
     def _process(self, random: Random) -> Script:
@@ -165,7 +165,7 @@ class LeaseWorkload:
             self._valid[name] = random.randint(1, RENEWALS_MAX)
 
     def _renew(self, random: Random) -> Call:
-        """Renew a lease. The last time, sometimes revoke it instead."""
+        """Return a keep-alive for a random active lease. A lease's last renewal is sometimes replaced by a revoke."""
         name = random.choice(list(self._valid))
         self._valid[name] -= 1
         if self._valid[name]:

@@ -23,26 +23,27 @@ from kingslayer.workloads.holding import Guarded, Hold, HoldingClient, HoldingWo
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
 LATE_TTLS: Final = 2.0
-"""A lock that still exists this many times the longest TTL after its end is late. A new leader may prolong it a
-little."""
+"""The grace period for freeing an expired lock, in multiples of the longest TTL. A new leader may extend locks."""
 
 LATE_MIN_S: Final = 2.0
 """The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
 
 PAUSE_S: Final = 0.1
-"""Mean time between two tries. If clients tried all the time, a waiting `acquire` would never get a lock."""
+"""A client's mean pause between lock attempts. Without it, a blocking `acquire` would starve."""
 
 HOT_KEYS: Final = ("0", "6")
-"""The values of the option `hot_keys`, the default first. The other locks are held for seconds, so they change hands
-only a few times in a short run."""
+"""The allowed values of the option `hot_keys`, the default first: the number of extra, briefly held locks.
+
+Ordinary locks are held for seconds, so they change owners only a few times in a short run.
+"""
 HOT_TURNS: Final = 4
 
 
 class Identities:
     """Detects clients that share one owner id, to which a re-entrant service would rightly grant the same lock.
 
-    Such a facet returns the same few ids again and again. Ids that the service chooses are mostly new, or they are the
-    tokens. If two clients get one of those at once, the service has granted the lock twice.
+    That client bug shows as the same few grant ids recurring. If ids are mostly fresh, or equal the fencing tokens, the
+    server chose them. A duplicate is then a real double grant, and is left to the checker.
     """
 
     def __init__(self) -> None:
@@ -68,7 +69,7 @@ class Identities:
 
 
 class LockClient(HoldingClient):
-    """Does the operations acquire, try_acquire, extend, is_held, release, freeze and write."""
+    """The client of the lock workload: performs acquire, try_acquire, extend, is_held, release, freeze and write."""
 
     _facet: Lock
 
@@ -108,7 +109,7 @@ class LockClient(HoldingClient):
 
 
 class LockWorkload(HoldingWorkload):
-    """Each process takes one of the locks, mostly for a short time to live, uses it, and goes on to another.
+    """The lock workload: each client repeatedly acquires a random lock, and writes to the resource that it protects.
 
     Args:
         options: ttl_s, the longest time to live in seconds. The others are one and two thirds of it.
@@ -133,11 +134,14 @@ class LockWorkload(HoldingWorkload):
         self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
 
     def client(self, facet: Lock) -> Client:
-        """Return a client of one lock facet."""
+        """Wrap a lock facet in this workload's client."""
         return self._tracked(LockClient(facet, self.guarded, self._identities, self.features))
 
     def final(self) -> Generator:
-        """Take every lock once more. If locks end with their connection, also take one whose holder has left."""
+        """Return the final operations, which acquire every lock once more.
+
+        If long-lived locks are tied to connections, they also check that a disconnect frees a lock.
+        """
         asked, has_one = {"ttl_s": self.ttl_s}, len(self._keys) == 1
         tries = until_ok(repeat(then(once(Call(self._take, None, asked)), sleep(PAUSE_S))))
         plans: dict[str, Generator] = dict.fromkeys(
@@ -153,7 +157,7 @@ class LockWorkload(HoldingWorkload):
         return on_keys(lambda: plans, 1, plans.__getitem__)
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the locks, the leases that they depend on, and that no lock is stuck."""
+        """Return the checkers for mutual exclusion, lease expiry, and liveness after the last heal."""
         freed_s = 0.0 if self._is_long_lived else self.ttl_s + self.late_s
         free = Liveness((self._take,), max(STUCK_S, freed_s), exclusive=("acquire", "try_acquire"))
         return (
@@ -163,7 +167,7 @@ class LockWorkload(HoldingWorkload):
         )
 
     def process(self, random: Random) -> Script:
-        """Yield the operations of one process."""
+        """Yield one client's operations forever: acquire a random lock, use it, and pause."""
         while True:
             yield from self._use_hot_locks(random)
             key = self._lasting.choose(random, self._keys)

@@ -44,7 +44,10 @@ class LogClient(FacetClient):
 
 
 class LogWorkload:
-    """Two thirds of the operations send. In the end each log gets one more message, and is polled from its start."""
+    """The log workload: two thirds of the operations send a message, and one third poll.
+
+    In the final phase, each log gets one more message and is read from its start.
+    """
 
     name = "log"
     summary = "clients send messages to logs and poll them; each confirmed message must stay at its offset"
@@ -57,11 +60,11 @@ class LogWorkload:
         self._sent, self._polled = dict.fromkeys(self._keys, 0), dict.fromkeys(self._keys, 1)
 
     def client(self, facet: Log) -> Client:
-        """Return a client of one log facet."""
+        """Wrap a log facet in this workload's client."""
         return LogClient(facet, self._sent, self._polled)
 
     def generator(self) -> Generator:
-        """Return sends, and polls near the end of a log."""
+        """Return an infinite mix of sends, and of polls that start near the last polled offset."""
 
         def send(random: Random) -> Call:
             return Call("send", random.choice(self._keys), next(self._messages))

@@ -32,7 +32,7 @@ from kingslayer.workloads.register import RegisterClient, RegisterWorkload
 from kingslayer.workloads.workload import STUCK_S, Traits, require
 
 CHANGE_S: Final = 0.4
-"""Mean time between two changes."""
+"""The mean time between two membership changes."""
 
 FINAL_TRIES: Final = 25
 """The number of attempts at the final membership change. A cluster may refuse changes just after a fault."""
@@ -44,7 +44,7 @@ _REGISTER: Final = ("read", "write", "cas")
 
 
 class _Spares:
-    """Tracks which spares may be members. A spare's name is a loopback address."""
+    """Tracks which dummy members ("spares") may be in the cluster. Each is named by an unused loopback address."""
 
     def __init__(self) -> None:
         self._addresses = (f"127.1.{high}.{low}" for high, low in itertools.product(range(256), range(1, 255)))
@@ -52,31 +52,31 @@ class _Spares:
         self._present: dict[str, None] = {}
 
     def new(self) -> str:
-        """Return the name of a new spare."""
+        """Allocate an unused address for a new dummy member."""
         name = next(self._addresses)
         self._asked.add(name)
         return name
 
     def oldest(self) -> str | None:
-        """Return a spare that is a member, as far as the clients know."""
+        """Return the oldest dummy member that may still be in the cluster, or None."""
         return next(iter(self._present), None)
 
     def came(self, name: str) -> None:
-        """Note that a spare is a member, or may be one."""
+        """Record that a dummy member has joined the cluster, or may have."""
         self._present[name] = None
 
     def went(self, name: str) -> None:
-        """Note that a spare is not a member."""
+        """Record that a dummy member is no longer believed to be in the cluster."""
         self._present.pop(name, None)
 
     def seen(self, names: set[str]) -> None:
-        """Mark the spares in a member list as present."""
+        """Record the dummy members that appear in a member list from the server."""
         for name in sorted(self._asked & names):  # a replay must not depend on the order of a set
             self.came(name)
 
 
 class MembershipClient:
-    """Does the operations join, leave, members, health and leader, and those of the workload `register`."""
+    """The client of the membership workload: performs join, leave, members, health, leader and register operations."""
 
     def __init__(self, membership: Membership, register: Register, spares: _Spares, *, voting: bool) -> None:
         self._membership = membership
@@ -85,12 +85,12 @@ class MembershipClient:
         self._voting = voting
 
     async def open(self) -> None:
-        """Open both facets."""
+        """Open the membership client and the register client."""
         await self._membership.open()
         await self._register.open()
 
     async def close(self) -> None:
-        """Close both facets."""
+        """Close the membership client and the register client."""
         try:
             await self._membership.close()
         finally:
@@ -149,12 +149,12 @@ class _OfRegisters:
     name = "linearizable"
 
     def check(self, history: History) -> Verdict:
-        """Check the operations of the registers."""
+        """Check that the history's read, write and cas operations are linearizable."""
         return checker_for("cas-register").check(history.only(_REGISTER))
 
 
 class MembershipWorkload:
-    """Half of the operations are those of the workload `register`; the others ask for the members and their health.
+    """The membership workload: register operations and member queries in equal parts, while members join and leave.
 
     Args:
         options: voting, whether the spares vote ("no" or "yes").
@@ -173,11 +173,11 @@ class MembershipWorkload:
         self._changed_last = False
 
     def client(self, membership: Membership, register: Register) -> Client:
-        """Return a client of both facets."""
+        """Combine a membership facet and a register facet into this workload's client."""
         return MembershipClient(membership, register, self._spares, voting=self._voting)
 
     def generator(self) -> Generator:
-        """Return the mix of operations, with a change of the members now and then, without end."""
+        """Return an infinite mix of register operations and member queries, with periodic joins and leaves."""
         looks = calls(lambda random: random.choice(_LOOKS))
         return every(CHANGE_S, calls(self._change), mix(self._registers.generator(), looks))
 
@@ -187,11 +187,11 @@ class MembershipWorkload:
         return phases(self._registers.final(), members, script(self._last_change))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the registers and the lists of members, and that both can be read in the end."""
+        """Return the checkers for register linearizability, member lists, and liveness after the last heal."""
         return (_OfRegisters(), MemberViews(), Liveness(("read", "members"), STUCK_S))
 
     def _change(self, random: Random) -> Call:
-        """Remove the spare, or add one if there is none."""
+        """Return a call that removes the current dummy member, or adds one if there is none."""
         present = self._spares.oldest()
         return Call("leave", present) if present else Call("join", self._spares.new())
 

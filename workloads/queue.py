@@ -1,7 +1,7 @@
 """The workload `queue`: clients put unique values into one queue that delivers at least once, and take them out.
 
-A client acknowledges a value only when the history has it. So a dequeue without an answer has removed nothing, and no
-unknown outcome can excuse a lost value.
+A client acknowledges a value only after its delivery is recorded in the history. So a dequeue without an answer has
+removed nothing, and no unknown outcome can excuse a lost value.
 """
 
 from __future__ import annotations
@@ -27,18 +27,21 @@ from kingslayer.workloads.workload import FacetClient, Traits, features_in
 
 DEQUEUE: Final = Call("dequeue")
 ASK_S: Final = 0.6
-"""A client gives up a dequeue after this time, before the run would record its outcome as unknown."""
+"""The client's own dequeue timeout. It expires before the harness would record the outcome as unknown."""
 PROBES: Final = 25
 PROBE_S: Final = 0.2
-"""The queue is empty when it has delivered this many probes, this far apart, and no new value. Probes are negative."""
+"""The final drain enqueues a negative probe value every PROBE_S.
+
+The queue counts as empty once PROBES of them have come back without any new real value.
+"""
 FIRST_PROBE: Final = -1
 BURST_MAX: Final = 16
-"""The maximum probes per round. Their number doubles while none is delivered, because a queue may drop many."""
+"""The most probe values that the drain enqueues at once. The count doubles while the queue delivers none."""
 DRAIN_S: Final = 30.0
 DRAINS_MAX: Final = 100
 """A drain is started up to this many times, PROBE_S apart, if its client cannot connect or followers refuse it."""
 BACKLOG: Final = 3
-"""Clients leave this many values in the queue, so that a fault always has some to lose."""
+"""The number of values that clients leave in the queue, so that a fault can expose data loss at any time."""
 BACKLOG_AT_MOST_ONCE: Final = 100
 """The backlog of at-most-once queues. It is larger, because each indefinite dequeue excuses one lost value."""
 
@@ -52,12 +55,12 @@ class Values:
 
     @property
     def are_missing(self) -> bool:
-        """Whether a confirmed value has not come out."""
+        """Whether any successfully enqueued value has not been dequeued yet."""
         return not self.confirmed <= self.delivered
 
 
 class QueueClient(FacetClient):
-    """Does `enqueue`, `dequeue` and `drain`."""
+    """The client of the queue workload: performs `enqueue`, `dequeue` and the final `drain`."""
 
     _facet: Queue
 
@@ -106,7 +109,7 @@ class QueueClient(FacetClient):
             raise Definite(str(error) or "no answer in time") from None
 
     async def _require_leader(self) -> None:
-        """Raise NotLeader if the node refuses a probe, so that the drain begins again on another node."""
+        """Enqueue a probe value, and raise NotLeader if the node is a follower, so that the drain moves elsewhere."""
         try:
             if self._values.are_missing:
                 await asyncio.wait_for(self._facet.enqueue(FIRST_PROBE), ASK_S)
@@ -172,7 +175,7 @@ class _Drain(Generator, Source):
 
 
 class QueueWorkload:
-    """Half of the operations enqueue. In the end all clients dequeue, and one drains the queue.
+    """The queue workload: an even mix of enqueues and dequeues, followed by a final drain of the queue.
 
     Args:
         options: backlog: with "none", only a fifth of the operations enqueue, so the queue often becomes empty.
@@ -189,7 +192,7 @@ class QueueWorkload:
         self._dequeues = 4 if options.get("backlog") == "none" else 1
 
     def client(self, facet: Queue) -> Client:
-        """Return a client of one queue facet."""
+        """Wrap a queue facet in this workload's client."""
         return QueueClient(facet, self._values, self._features)
 
     def generator(self) -> Generator:
@@ -207,7 +210,7 @@ class QueueWorkload:
         return mix(calls(enqueue), *[calls(dequeue)] * self._dequeues)
 
     def final(self) -> Generator:
-        """Return dequeues while they succeed, and then one drain."""
+        """Return the final operations: each client dequeues until it fails, and then one client drains the queue."""
         drain = _Drain(DRAIN_S + 3 * _redelivery_s(self._features))
         return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: drain))
 

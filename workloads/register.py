@@ -32,7 +32,7 @@ RECENT: Final = 2
 fails."""
 
 DELETE_SHARE: Final = 0.1
-"""If the register can delete, this share of the operations goes to keys that are deleted."""
+"""The fraction of operations that test deletion, on separate keys, if the system supports deletes."""
 KEPT: Final = 8
 """A key is deleted only after this many newer ones were written."""
 
@@ -41,7 +41,7 @@ VALUES: Final = "return each value with the same type as it was written with, an
 
 
 class RegisterClient(FacetClient):
-    """Does the operations read, write and cas. Every value that is written is an integer greater than 0.
+    """The client of the register workload: performs read, write and cas. All written values are positive integers.
 
     The history shows a delete as a write of None.
     """
@@ -78,7 +78,7 @@ def _was_written(value: Any) -> bool:
 
 
 class _Writes:
-    """Makes the writes of one key, with the values 1, 2, …"""
+    """Generates the write and cas calls for one key, with the unique values 1, 2, …"""
 
     def __init__(self) -> None:
         self._values = itertools.count(1)
@@ -100,7 +100,7 @@ class _Writes:
 class _Deletions(Source):
     """Generates operations on separate keys: writes each, deletes it a few seconds later, and then reads it.
 
-    A replica that misses a deletion and then merges a snapshot into its old state has the key again.
+    This detects resurrected keys, as when a replica misses a delete and then merges a snapshot into its old state.
     """
 
     def __init__(self, usual: Source, used: list[str], random: Random) -> None:
@@ -132,7 +132,7 @@ class _WithDeletions(Generator):
 
 
 class RegisterWorkload:
-    """Half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
+    """The register workload: half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
 
     A few clients share a key. After OPS_PER_KEY operations they go on to the next one.
 
@@ -147,7 +147,7 @@ class RegisterWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no")})
     model = "cas-register"
     keys = "k"
-    """How the names of the keys begin."""
+    """The prefix of key names."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
@@ -155,20 +155,20 @@ class RegisterWorkload:
         self._has_delete = "delete" in features_in(options) and self.name == "register"
 
     def client(self, facet: Register) -> Client:
-        """Return a client of one register facet."""
+        """Wrap a register facet in this workload's client."""
         return RegisterClient(facet)
 
     def generator(self) -> Generator:
-        """Return the mix of operations, without end."""
+        """Return an infinite generator of operations, which moves through a series of fresh keys."""
         usual = on_keys(self._new_keys, CLIENTS_PER_KEY, self.on_key)
         return _WithDeletions(usual, self._used) if self._has_delete else usual
 
     def final(self) -> Generator:
-        """Return one successful read of every key that was used."""
+        """Return the final operations: a read of every used key, each retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(READ))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check that every key is linearizable, and that it can be read in the end."""
+        """Return the checkers for each key's consistency, and for liveness of reads after the last heal."""
         return (checker_for(self.model), Liveness((READ.f,), STUCK_S))
 
     def on_key(self, key: str) -> Generator:

@@ -8,7 +8,7 @@ from kingslayer.workloads.workload import Traits
 
 
 class SetWorkload(AppendWorkload):
-    """Half of the operations add the elements 1, 2, …, and half read the set."""
+    """The set workload: half of the operations add a unique integer to a set, and half read the set."""
 
     name = model = keys = "set"
     summary = "clients add unique elements to sets and read them; no element may be lost or come from nowhere"

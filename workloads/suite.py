@@ -15,5 +15,5 @@ def test_workload(run_workload: Callable[..., Any], each_workload: str, each_nem
 
 
 def test_scenario(run_workload: Callable[..., Any], each_workload: str, each_scenario: str) -> None:
-    """The system does not make the mistake that this scenario looks for."""
+    """The system does not have the bug that this scenario provokes."""
     run_workload(each_workload, nemesis=each_scenario)

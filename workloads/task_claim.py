@@ -1,7 +1,7 @@
 """The workload `task-claim`: workers submit tasks, claim them, and report results or failures.
 
 Every process is a worker. Some workers die and forget their claims. Some freeze until a claim has ended, and then try
-every report. Some send heartbeats, hand tasks over, or take them away from others.
+to complete, fail and renew it. Some send heartbeats, hand tasks over, or take them away from others.
 
 What a worker does next depends on the claims that it holds. So the clients note every claim on a board, which the
 generator reads.
@@ -47,7 +47,7 @@ BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
 
 AWAITED_S: Final = 60.0
-"""A run waits for abandoned tasks to come back if the timeout of a claim is at most this long."""
+"""The longest claim timeout for which a run waits until abandoned tasks are redelivered."""
 
 LATE_REPORTS: Final = ("complete", "fail", "heartbeat")
 """The operations that a worker attempts after a freeze, in random order."""
@@ -63,7 +63,7 @@ _FIELDS: Final = {
 """Maps each optional feature to the Task field that requires it."""
 
 SKILLS: Final[Sequence[tuple[str, ...]]] = (("cpu", "gpu"), ("cpu",), ("gpu",), ())
-"""The capabilities of the workers, in turn. The first worker has all of them."""
+"""The capability sets that are assigned to workers round-robin. The first set has every capability."""
 
 NEEDS: Final[Sequence[tuple[str, ...]]] = ((), (), (), ("cpu",), ("cpu",), ("gpu",), ("gpu",), ("cpu", "gpu"))
 
@@ -94,7 +94,7 @@ class Work(Generator):
     features: Features = FULL
 
     def start(self, random: Random) -> Source:
-        """Return a source for all workers."""
+        """Start the generator, and return the source from which all workers draw their operations."""
         return _Work(self.board, self.timeout_s, self.features, random)
 
 
@@ -165,7 +165,10 @@ class _Work(Source):
         return Call(f, claim.task, value)
 
     def _wants_task(self, clients: int) -> bool:
-        """Return whether to submit. To show a loss, the backlog must outnumber the claims of unknown outcome."""
+        """Decide at random whether to submit a new task, so that the queue keeps a backlog.
+
+        A lost task can be detected only if the backlog exceeds the number of claims with unknown outcomes.
+        """
         board, chance = self._board, self._random.random()
         if self._is_full:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
@@ -218,13 +221,13 @@ class _Work(Source):
 
 @dataclass(frozen=True, slots=True)
 class Drain(Generator):
-    """Claim a task and complete it; repeat that until the task is completed or has failed."""
+    """A final-phase generator that claims and completes one task, and retries until the task is finished."""
 
     board: Board
     task: str
 
     def start(self, random: Random) -> Source:
-        """Return a source for one worker."""
+        """Start the generator, and return the source of operations for the worker that finishes the task."""
         return _Drain(self.board, self.task)
 
 
@@ -254,7 +257,9 @@ def _name(context: Context) -> str:
 
 
 class TaskClaimWorkload:
-    """Workers submit, claim and report. In the end they finish every acknowledged task and read its status.
+    """The task queue workload: workers submit tasks, claim them, and complete or fail them.
+
+    In the final phase they finish every acknowledged task, and read its status.
 
     Args:
         options: timeout, how long a claim is valid in seconds.
@@ -278,7 +283,7 @@ class TaskClaimWorkload:
         self._board = Board()
 
     def client(self, facet: Tasks) -> Client:
-        """Return a client of one tasks facet."""
+        """Wrap a tasks facet in this workload's client."""
         return TaskClient(facet, self._board, self._features)
 
     def generator(self) -> Generator:
@@ -301,7 +306,7 @@ class TaskClaimWorkload:
         )
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the tasks, and that every unfinished one can be claimed in the end."""
+        """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
         plain = PlainClaims(self._features, self._timeout_s, self._is_guess)
         if not self._features.is_full("tasks"):
             live = Liveness(("submit", "claim"), self._delivery.wait_s + STUCK_S / 2, exclusive=("claim",))

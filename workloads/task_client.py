@@ -80,7 +80,7 @@ def plain_task(name: str, timeout_s: float) -> Task:
 
 
 class TaskClient(FacetClient):
-    """Does the operations on tasks, and notes them on the board."""
+    """The client of the task-claim workload. It records its results in the shared Board, which the generator reads."""
 
     _facet: Any
 

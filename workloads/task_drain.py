@@ -1,4 +1,4 @@
-"""The final phase of `task-claim` on a plain queue: workers claim and complete tasks until none is outstanding."""
+"""The final phase of `task-claim` for queues without all features: workers claim and complete the remaining tasks."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class _Drain(Generator, Source):
             self._idle_s = 0.0
 
     def _count_idle_time(self, now_ns: int) -> None:
-        """Add up the time between empty claims, in the same way as the checker's `asked_for`."""
+        """Accumulate how long claims have found the queue empty, as the checker's `asked_for` measures it."""
         if self.board.empty_claims > self._empty_claims > 0:
             self._idle_s += min((now_ns - self._empty_ns) / SECOND_NS, self.delivery.wait_s / 10)
         if self.board.empty_claims != self._empty_claims:

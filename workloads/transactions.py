@@ -28,7 +28,7 @@ TXN: Final = "txn"
 ACCOUNTS: Final = 5
 CLIENTS_PER_BANK: Final = 10
 BANK_OPS: Final = 200
-"""After this many operations, clients go on to the next bank."""
+"""The number of operations on one set of accounts, after which clients switch to a fresh set."""
 FORM: Final = (
     "return the transaction's micro-operations in the same order, "
     "with the third element of each read set to the value read"
@@ -81,11 +81,11 @@ class TxnAppendWorkload:
         return calls(self._transaction)
 
     def final(self) -> Generator:
-        """Read every key that was used."""
+        """Return the final operations: a read of every used key, each retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda key: retry(Call(TXN, None, [["r", key, None]])))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the isolation, and that transactions succeed in the end."""
+        """Return the checkers for the isolation level, and for liveness after the last heal."""
         return (checker_for(self.model, consistency=self._consistency), Liveness((TXN,), STUCK_S))
 
     def _transaction(self, random: Random) -> Call:
@@ -112,7 +112,7 @@ class TxnRegisterWorkload(TxnAppendWorkload):
 
 
 class BankClient(TransactionClient):
-    """Does the operations transfer and read. The balance of an account is the sum of a list."""
+    """The client of the bank workload. Each account is stored as a list of amounts, whose sum is its balance."""
 
     async def invoke(self, call: Call) -> Any:
         """Do one transaction. Return the balance of each account for a read, and the call's value for a transfer."""
@@ -129,7 +129,7 @@ class BankClient(TransactionClient):
 
 
 class BankWorkload:
-    """Half of the operations move money from one account to another one, and half read all accounts."""
+    """The bank workload: half of the operations transfer money between two accounts, and half read all balances."""
 
     name = "bank"
     summary = "transactions move money between accounts; every read must see the same total"
@@ -145,16 +145,16 @@ class BankWorkload:
         return BankClient(facet)
 
     def generator(self) -> Generator:
-        """Return transfers and reads, without end."""
+        """Return an infinite mix of transfers and balance reads."""
         operations = mix(calls(_transfer), calls(lambda _: Call("read")))
         return on_keys(self._banks, CLIENTS_PER_BANK, lambda _: limit(BANK_OPS, operations))
 
     def final(self) -> Generator:
-        """Read every bank."""
+        """Return the final operations: a read of each set of accounts, retried until it succeeds."""
         return on_keys(lambda: self._used, 1, lambda _: retry(Call("read")))
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the totals, and that reads succeed in the end."""
+        """Return the checkers for a constant total balance, and for liveness of reads after the last heal."""
         return (checker_for(self.name), Liveness(("read",), STUCK_S))
 
     def _banks(self) -> Iterator[str]:

@@ -59,18 +59,21 @@ IDLE_S: Final = 3.0
 STALL_S: Final = 4.0
 SLOW_S: Final = 6.0
 PADDING: Final = "." * 2000
-"""With watches=slow: a watch reads nothing for a part of its time. Values are padded, so that buffers fill soon."""
+"""With watches=slow: a watch lasts SLOW_S, and stops reading for STALL_S. PADDING enlarges values to fill buffers."""
 
 
 class Progress(Watch, Protocol):
     """Facet "progress": watches with progress notifications."""
 
     def watch_with_progress(self, prefix: str, start: int | None) -> AsyncIterator[Change | int]:
-        """Yield changes and progress notifications. A notification is a revision up to which all was delivered."""
+        """Yield changes and progress notifications.
+
+        A notification is an int: all changes up to that revision were sent.
+        """
 
 
 class _Put(msgspec.Struct):
-    """The value of an ok put."""
+    """The result of a successful put, as the history records it."""
 
     revision: int
 
@@ -137,7 +140,7 @@ class _KnownRevisions:
 
 
 class WatchClient(FacetClient):
-    """Does the operations put, delete, revision, compact and watch."""
+    """The client of the watch workload: performs put, delete, revision, compact and watch."""
 
     _facet: Progress  # a Watch will do without `with_progress`
 
@@ -260,7 +263,7 @@ def _some_key(random: Random) -> str:
 
 
 class WatchWorkload:
-    """About half of the operations are writes, of unique values, and half are watches.
+    """The watch workload: about half of the operations write unique values, and half are watches.
 
     Args:
         options: compactions: with "newest", writes come in bursts. After each one, a compaction keeps only the newest
@@ -294,11 +297,11 @@ class WatchWorkload:
             self.facets = ("progress",)
 
     def client(self, facet: Watch) -> Client:
-        """Return a client of one watch facet."""
+        """Wrap a watch facet in this workload's client."""
         return WatchClient(facet, self._known, self._with_progress, pads=self._is_slow)
 
     def generator(self) -> Generator:
-        """Return the mix of operations, without end."""
+        """Return an infinite mix of writes, watches and compactions, as the workload's options select."""
         if self._is_long:
             return calls(self._with_long_watches)
         if self._is_slow:
@@ -316,7 +319,7 @@ class WatchWorkload:
         return on_keys(lambda: PREFIXES, 1, of)
 
     def checkers(self) -> Sequence[Checker]:
-        """Check the watches, and that they reach the newest change in the end."""
+        """Return the checkers for revision order, watch delivery, and liveness of watches after the last heal."""
         return (REVISIONS_GROW, WatchChecker(), Liveness(("watch",), STUCK_S))
 
     def _with_long_watches(self, random: Random) -> Call:

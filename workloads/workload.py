@@ -18,7 +18,7 @@ STUCK_S: Final = 10.0
 
 FEATURES: Final = "facet features"
 LONG_TTL_S: Final = 10.0
-"""A TTL that the server fixes above this limit is too long for a run to wait for expiry."""
+"""The longest server-imposed TTL for which workloads still wait for leases to expire."""
 
 KEYS: Final = ("6", "3", "2", "1")
 """The values of the option `keys`, the default first: how many keys the clients use at a time."""
@@ -41,7 +41,7 @@ class Workload(Protocol):
 
     @property
     def client(self) -> Callable[..., Client]:
-        """Make a client from one unopened object of each facet, in the order of `facets`."""
+        """The client factory. It takes one unopened facet for each name in `facets`, in that order."""
 
     def generator(self) -> Generator:
         """Return an infinite generator of operations for the main phase, in which faults are injected."""
@@ -58,12 +58,12 @@ WorkloadFactory = Callable[[Mapping[str, Any]], Workload]
 
 
 class Traits(NamedTuple):
-    """What a run needs to know to pace a workload. A workload may state them in its attribute `traits`.
+    """Optional workload metadata, with which a run measures progress and detects lost state; see `traits_of`.
 
     Attributes:
         stores: the operations whose success leaves state that a fault can destroy. Without any, all count.
-        untimed: the operations that wait on purpose, or never reach a server.
-        canary: for workloads whose clients overwrite their state, or let it expire.
+        untimed: the operations to exclude from latency measurements, because they block or never reach a server.
+        canary: the state to store before faults, for workloads whose own state is overwritten or expires.
         why_no_canary: the reason, if such a workload has none.
     """
 
@@ -99,7 +99,7 @@ class Freezable(Protocol):
     """A facet in a client process, which faults can freeze."""
 
     async def alive(self) -> None:
-        """Return as soon as the client process runs."""
+        """Wait until the client's process is not frozen."""
 
 
 class FacetClient:
@@ -135,7 +135,7 @@ class FacetClient:
 
 
 def require(kept: bool, method: str, returned: Any, rule: str, error: type[ContractError] = ContractError) -> None:
-    """Raise an error for a result that shows a bug in the client, rather than in the server.
+    """Raise `error` unless `kept` is true. Use it for results that reveal a bug in the client, not in the server.
 
     Args:
         kept: whether the answer keeps the rule.
